@@ -14,7 +14,7 @@ use peer_replication::wire::compress::{Compressor, unpack};
 use peer_replication::wire::{BatchEncoder, decode_batch, encode_batch};
 use peer_schema::filter::RowFilter;
 use peer_schema::row::{MinimalImages, Row, RowLayout};
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 
 use crate::rows;
 
@@ -53,18 +53,18 @@ pub fn all(transactions: u64) -> Vec<Operation> {
     all
 }
 
-fn source_operations(table: &TableSchema, items: &[Item], count: u64) -> Vec<Operation> {
+fn source_operations(table: &SourceTable, items: &[Item], count: u64) -> Vec<Operation> {
     let layout = RowLayout::new(table);
     let one = rows::row(&layout, 42, "one");
     let packets = rows::packets(items);
     let mut other = table.clone();
     other.name.table = "others".into();
-    let reader = |table: &TableSchema| {
+    let reader = |table: &SourceTable| {
         let mut reader = OfflineReader::new(Scope::new(vec![(SchemaId(0), table.clone())]));
         reader.push(&rows::first_packet(), drop).expect("it begins a dump");
         reader
     };
-    let decode = |name, table: &TableSchema, expected: u64| {
+    let decode = |name, table: &SourceTable, expected: u64| {
         let (mut reader, packets) = (reader(table), packets.clone());
         operation(name, count, move || {
             let mut found = 0;
@@ -132,12 +132,12 @@ fn parts(items: &[Item]) -> impl Iterator<Item = &TxnPart> {
     })
 }
 
-fn group(table: &TableSchema, items: &[Item]) -> Group {
+fn group(table: &SourceTable, items: &[Item]) -> Group {
     let mut grouper = Grouper::new(GroupLimits {
         transactions: u64::MAX,
         bytes: u64::MAX,
     });
-    grouper.set_table(SchemaId(0), table.clone());
+    grouper.set_table(SchemaId(0), table.on_target());
     grouper.set_folded(&[SchemaId(0)]);
     for part in parts(items) {
         grouper.push(part.clone()).expect("the updates follow each other");
@@ -157,15 +157,15 @@ fn minimal_items(images: &MinimalImages, items: &[Item]) -> Vec<Item> {
     items.iter().map(cut).collect()
 }
 
-fn target_operations(table: &TableSchema, items: &[Item], count: u64) -> Vec<Operation> {
-    let sql = Arc::new(TableSql::new(Arc::new(GroupTable::new(table.clone()))));
+fn target_operations(table: &SourceTable, items: &[Item], count: u64) -> Vec<Operation> {
+    let sql = Arc::new(TableSql::new(Arc::new(GroupTable::new(table.on_target()))));
     let effect = group(table, items).tables.remove(0);
     let afters: Vec<Row> = effect.updates.iter().map(|update| update.1.clone()).collect();
     assert_eq!(afters.len() as u64, count);
     let events = RowEvents::new(&sql).expect("its columns go this way");
     let mut inserts = effect.clone();
     (inserts.inserts, inserts.updates) = (afters.clone(), Vec::new());
-    let minimal = MinimalImages::new(table).expect("its rows can be cut");
+    let minimal = MinimalImages::new(&table.on_target()).expect("its rows can be cut");
     let cut = minimal_items(&minimal, items);
     let cut_effect = group(table, &cut).tables.remove(0);
     assert_eq!(cut_effect.partials.len() as u64, count);
@@ -202,8 +202,8 @@ fn target_operations(table: &TableSchema, items: &[Item], count: u64) -> Vec<Ope
     ]
 }
 
-fn kafka_operation(table: &TableSchema, items: &[Item], count: u64) -> Operation {
-    let mut encoder = Encoder::new(&RecordSpec::new("shop"), std::slice::from_ref(table)).expect("its columns can be written");
+fn kafka_operation(table: &SourceTable, items: &[Item], count: u64) -> Operation {
+    let mut encoder = Encoder::new(&RecordSpec::new("shop"), &[table.on_target()]).expect("its columns can be written");
     let (items, mut records) = (items.to_vec(), Vec::new());
     operation("write an update as Debezium JSON", count, move || {
         for part in parts(&items) {

@@ -3,7 +3,7 @@
 use peer_replication::stream::{BinlogPosition, Item, Origin, SourceId, TransactionId, TxnPart};
 use peer_schema::row::{Change, Row, RowLayout};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, ColumnKind, SchemaId, TableSchema};
+use peer_schema::table::{Column, ColumnKind, SchemaId, SourceTable, TableSchema};
 
 /// Changes in each transaction.
 pub const ROWS: u64 = 50;
@@ -21,7 +21,7 @@ fn column(name: &str, kind: ColumnKind) -> Column {
 }
 
 /// `shop.orders`.
-pub fn table() -> TableSchema {
+pub fn table() -> SourceTable {
     let int = |bytes| ColumnKind::Int { bytes, unsigned: false };
     let kinds = [
         int(8),
@@ -39,7 +39,7 @@ pub fn table() -> TableSchema {
         .into_iter()
         .enumerate()
         .map(|(at, kind)| column(&format!("c{at}"), kind));
-    TableSchema::new(TableName::new("shop", "orders"), columns.collect(), 1)
+    SourceTable::from(TableSchema::new(TableName::new("shop", "orders"), columns.collect(), 1))
 }
 
 /// The row of a key, in the state that `word` names.

@@ -9,7 +9,7 @@ use peer_schema::json::{diff, text};
 use peer_schema::row::key::key_of;
 use peer_schema::row::{RowLayout, Value};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, SourceTable, TableSchema};
 
 use crate::transport::message::{
     GossipPacket, Hello, HelloResponse, Message, Request, Response, SinkToSource, SourceToSink, Subscribe, TableSync,
@@ -73,7 +73,7 @@ pub(super) fn row(data: &[u8]) {
         .chunks(2)
         .enumerate()
         .map(|(at, pair)| Column::new(format!("c{at}"), kind(pair[0], pair[1])));
-    let table = TableSchema::new(TableName::new("s", "t"), columns.collect(), 1);
+    let table = SourceTable::from(TableSchema::new(TableName::new("s", "t"), columns.collect(), 1));
     let layout = RowLayout::new(&table);
     for row in changes_in(&table, stream) {
         let mut values = Vec::new();

@@ -15,7 +15,7 @@ use peer_schema::definition::{
 };
 use peer_schema::filter::parse;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::config::job::parse_job;
 
@@ -66,7 +66,7 @@ pub(super) fn definition(data: &[u8]) {
             ..context
         });
         let (after, intent) = altered.unwrap_or_else(|_| (before.clone(), ChangeIntent::default()));
-        let _ = TableSchema::defined(name.clone(), after.clone());
+        let _ = SourceTable::defined(name.clone(), after.clone());
         for target in SERVERS {
             let circumstances = Circumstances {
                 session,

@@ -24,9 +24,9 @@ use peer_replication::job::{ErrorReport, JobSpec, PreparedWait};
 use peer_replication::scope::JobScope;
 use peer_replication::secret::LoginSecret;
 use peer_replication::stream::{Progress, Resumption};
+use peer_replication::verify::DigestedTable;
 use peer_replication::verify::{RowsRequest, RowsResponse, VerifyReport, VerifyRequest};
 use peer_replication::wire::{DATA, Frame, Json, WireError, body_bytes_max, codec};
-use peer_schema::table::TableSchema;
 
 /// A message type with its own frame kind. If the kind has the [`DATA`] bit set, the message may be as long as a data frame.
 pub trait Message: Encode + Decode<()> + Send + Sync {
@@ -226,7 +226,7 @@ pub enum Request {
         /// The server that the job's stream reads.
         server: (String, u16),
         /// The table's definition, including its mapping to the target.
-        table: Json<TableSchema>,
+        table: Json<DigestedTable>,
         rows: Json<RowsRequest>,
     },
     /// Compares both sides of a job whose sink runs on the receiving peer, or returns the result of the last comparison.

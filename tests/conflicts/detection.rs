@@ -10,7 +10,7 @@ use peer_replication::ids::Seq;
 use peer_replication::job::skip::{Skip, Skips};
 use peer_replication::stream::Chunk;
 use peer_schema::row::Change;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable, TableSchema};
 use support::servers::servers;
 use support::target::{SOURCE_UUID, TargetFixture, database, delete, fold, gtids, insert, mismatch, part, row, update};
 
@@ -38,7 +38,7 @@ fn policy(on_conflict: OnConflict, check: RowCheck) -> ConflictPolicy {
 }
 
 /// A group of one transaction per element, numbered from `first`.
-fn group(tables: &[TableSchema], first: u64, transactions: Vec<Vec<Change>>) -> Group {
+fn group(tables: &[SourceTable], first: u64, transactions: Vec<Vec<Change>>) -> Group {
     let parts = (first..).zip(transactions).map(|(number, changes)| part(number, changes));
     fold(tables, parts.collect())
 }
@@ -345,7 +345,7 @@ async fn existing_row_during_the_copy_is_a_conflict() {
 #[ignore = "needs MySQL"]
 async fn keyless_row_without_an_exact_match_counts_as_missing() {
     let fixture = TargetFixture::new("keyless").await;
-    let table = TableSchema {
+    let table = SourceTable::from(TableSchema {
         key: None,
         definition: peer_schema::definition::TableDefinition::parse(
             "CREATE TABLE `t` (\n  `id` int NOT NULL,\n  `v` int DEFAULT NULL\n) ENGINE=InnoDB",
@@ -353,8 +353,8 @@ async fn keyless_row_without_an_exact_match_counts_as_missing() {
         )
         .unwrap()
         .into(),
-        ..fixture.table()
-    };
+        ..TableSchema::clone(&fixture.table())
+    });
     let mut target = fixture.started_with("a", table.clone(), &[]).await;
     run(&fixture, "INSERT INTO S.t VALUES (1, 1), (1, 1)").await;
     let group = |number, changes| group(std::slice::from_ref(&table), number, vec![changes]);

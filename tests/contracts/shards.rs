@@ -3,7 +3,7 @@
 use super::evidence::{SHARDS, assert_rows, cluster_with, set_rule};
 use crate::advice::printed_fix::PrintedFix;
 use crate::support::cluster::TestCluster;
-use crate::support::servers::servers;
+use crate::support::servers::{servers, start_series};
 
 const MERGED: &str = "table = '/s\\d/'\nto = { table = \"t\" }\nmerge = true";
 const LOW: &str = "table = \"s1\"\nto = { table = \"t\" }\nwhere = \"id < 10\"";
@@ -117,4 +117,91 @@ fn p11_shard_drops_a_nullable_column_that_has_no_default() {
         "INSERT INTO {}.s1 VALUES (2, 'c')",
     ]);
     assert_rows(&cluster, "1a,2c,11b");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_shard_is_rotated_in_one_statement() {
+    for (name, setting) in [("rotated", ""), ("rotatedmarks", "\non_delete = { set = \"deleted_at\" }")] {
+        let cluster = two_shards(name, "v CHAR(1)", &format!("{SHARDS}{setting}"));
+        cluster.start_job();
+        cluster.on_source(&[
+            "CREATE TABLE {}.fresh LIKE {}.s1",
+            "INSERT INTO {}.fresh VALUES (2, 'c')",
+            "RENAME TABLE {}.s1 TO {}.stale, {}.fresh TO {}.s1",
+        ]);
+        assert_rows(&cluster, if setting.is_empty() { "2c,11b" } else { "1a,2c,11b" });
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn table_is_set_aside_twice_although_the_job_cannot_see_the_first_backup() {
+    let cluster = two_shards("twice", "v CHAR(1), n INT, m INT", SHARDS);
+    cluster.start_job();
+    for column in ["n", "m"] {
+        let convert = |shard| cluster.on_source(&[&format!("ALTER TABLE {{}}.{shard} MODIFY {column} INT UNSIGNED")]);
+        convert("s1");
+        PrintedFix::await_for(&cluster, "PEER1315")
+            .follow("on every shard", || convert("s2"))
+            .recover(&cluster);
+        assert_rows(&cluster, "1a,11b");
+    }
+    cluster.on_target(&["DROP DATABASE {}_before_peer", "DROP DATABASE {}_before_peer2"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_archive_keeps_its_foreign_key_when_the_parent_is_altered_and_renamed() {
+    let source = start_series("5.7", "alterrename", &[]);
+    let mut cluster = TestCluster::builder("alterrename").source(source).one_peer().build();
+    cluster.on_source(&[
+        "USE {}",
+        "CREATE TABLE parent (id INT PRIMARY KEY)",
+        "CREATE TABLE t (id INT PRIMARY KEY, v CHAR(1), CONSTRAINT f FOREIGN KEY (id) REFERENCES parent (id))",
+        "INSERT INTO parent VALUES (1), (2); INSERT INTO t VALUES (1, 'a')",
+    ]);
+    set_rule(
+        &mut cluster,
+        "table = \"t\"\non_delete = \"skip\"\n[[tables]]\nschema = \"{}\"",
+    );
+    cluster.start_job();
+    cluster.on_source(&[
+        "ALTER TABLE {}.parent ADD x INT, RENAME TO {}.renamed",
+        "INSERT INTO {}.t VALUES (2, 'b')",
+    ]);
+    assert_rows(&cluster, "1a,2b");
+    let parent = "SELECT referenced_table_name FROM information_schema.referential_constraints WHERE constraint_schema = '{}'";
+    assert_eq!(cluster.text(&servers().target, parent), cluster.text(&source, parent));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_shard_with_another_expression_stops_at_its_first_wrong_value() {
+    let mut cluster = two_shards("expression", "v CHAR(1), g INT AS (id * 2) STORED", SHARDS);
+    cluster.start_job();
+    cluster.on_source(&[
+        "CREATE TABLE {}.s3 (id INT PRIMARY KEY, v CHAR(1), g INT AS (id * 3) STORED)",
+        "INSERT INTO {}.s3 (id, v) VALUES (21, 'c')",
+    ]);
+    cluster.await_failure("PEER2046");
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 2);
+
+    set_rule(
+        &mut cluster,
+        &SHARDS.replace("table = \"t\"", "table = \"t\", plain_columns = [\"g\"]"),
+    );
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.job_command("restart");
+    assert_rows(&cluster, "1a,11b,21c");
+    assert_eq!(cluster.target_number("SELECT SUM(g) FROM {}.t"), 2 + 22 + 63);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn shards_with_different_definitions_pass_the_check() {
+    let cluster = two_shards("unlike", "v CHAR(1)", SHARDS);
+    cluster.on_source(&["ALTER TABLE {}.s2 ADD n INT, ADD KEY (v)"]);
+    cluster.cli(&["submit", &cluster.file()]);
+    assert_rows(&cluster, "1a,11b");
 }

@@ -17,7 +17,7 @@ use peer_mysql::session::Session;
 use peer_mysql::source::chunks::{ChunkReader, KeyRange, ReadOutcome, ScanRequest};
 use peer_mysql::source::session;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use support::cluster::TestCluster;
 use support::copy::scan_request;
 use support::schema::TestSchema;
@@ -280,7 +280,7 @@ async fn run_within(seconds: u32, sql: &str) {
 #[should_panic = "waited for 1 s: INSERT"]
 async fn control_session_detects_a_long_lock_wait() {
     let schema = TestSchema::new("control").await;
-    let table = keyless_table(&schema).await.name;
+    let table = keyless_table(&schema).await.name.clone();
     let mut holder = servers().source.conn().await;
     // The server ends the idle session, so that the schema can be dropped.
     let locking = format!("SET SESSION wait_timeout = 10; LOCK TABLES {table} READ");
@@ -289,14 +289,14 @@ async fn control_session_detects_a_long_lock_wait() {
 }
 
 /// What a job finds out about a table.
-async fn definition(name: &TableName) -> TableSchema {
+async fn definition(name: &TableName) -> SourceTable {
     let mut session = session::connect(&with_connector(&database(servers().source))).await.unwrap();
     let tables = inspect::tables(&mut session, std::slice::from_ref(name)).await;
     tables.unwrap().remove(0)
 }
 
 /// An empty table without a key.
-async fn keyless_table(schema: &TestSchema) -> TableSchema {
+async fn keyless_table(schema: &TestSchema) -> SourceTable {
     let name = TableName::new(&schema.base, "bag");
     servers().source.run(&[&format!("CREATE TABLE {name} (id INT)")]).await;
     definition(&name).await
@@ -339,7 +339,7 @@ async fn rename_during<T>(name: &TableName, reading: impl Future<Output = T>) ->
     tokio::join!(renaming, reading).1
 }
 
-async fn scan_of(table: &TableSchema) -> ScanRequest {
+async fn scan_of(table: &SourceTable) -> ScanRequest {
     let source = database(servers().source);
     let session = Session::connect(&with_connector(&source)).await.unwrap();
     scan_request(source, session.server_uuid(), table)

@@ -40,7 +40,7 @@ fn cost(cluster: &TestCluster, target: Server, round: u32) -> [u64; 3] {
     ]);
     cluster.await_rows(target, &format!("{round}a"));
     cluster.run(&target, &["DELETE FROM {}.t"]);
-    cluster.cli(&["resync", JOB, "--table", "{}.t", "--yes"]);
+    cluster.cli(&["resync", JOB, "--table", &cluster.expand("{}.t"), "--yes"]);
     cluster.await_rows(target, &format!("{round}a"));
     cluster.await_job_state(JOB, "streaming");
     let after = counters(cluster, target);

@@ -10,7 +10,7 @@ use peer_mysql::source::chunks::{ChunkReader, FilterOracle, FilterQuery, KeyRang
 use peer_schema::filter::RowFilter;
 use peer_schema::row::Row;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 use support::cluster::TestCluster;
 use support::servers::{self, Dialect, Server, servers};
 use support::target::database;
@@ -431,7 +431,7 @@ fn condition(dice: &mut Generator, depth: usize) -> String {
     }
 }
 
-async fn table(source: Server, dice: &mut Generator, rows: usize) -> (TableSchema, Vec<Row>) {
+async fn table(source: Server, dice: &mut Generator, rows: usize) -> (SourceTable, Vec<Row>) {
     let dialect = source.dialect().await;
     let columns = match dialect {
         Dialect::MySql => COLUMNS.to_owned(),

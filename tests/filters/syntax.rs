@@ -2,12 +2,12 @@
 
 use peer_schema::filter::{FUNCTIONS, RowFilter};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, SourceTable, TableSchema};
 
 const PAGE: &str = include_str!("../../docs/guides/row-filters.md");
 
 /// The table of the examples, as the page describes it.
-fn table() -> TableSchema {
+fn table() -> SourceTable {
     let text = ColumnKind::VarChar { bytes_max: 80 };
     let members = vec!["new".to_owned(), "paid".to_owned()];
     let (wide, none) = (Some("utf8mb4_0900_ai_ci"), None);
@@ -46,7 +46,11 @@ fn table() -> TableSchema {
         collation: collation.map(str::to_owned),
         ..Column::new(name, kind)
     };
-    TableSchema::new(TableName::new("shop", "orders"), columns.map(column).into(), 0)
+    SourceTable::from(TableSchema::new(
+        TableName::new("shop", "orders"),
+        columns.map(column).into(),
+        0,
+    ))
 }
 
 /// The lines of the block under a heading: a filter, and after two blanks and `--` a remark.

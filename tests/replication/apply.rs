@@ -18,7 +18,7 @@ use peer_replication::ids::{ClusterId, Seq};
 use peer_replication::stream::{Chunk, CopyPlan, ReaderEvent, TransactionSet, TxnPart};
 use peer_schema::row::MinimalImages;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 use support::compare::assert_equal;
 use support::servers::servers;
 use support::target::{TargetFixture, copy_plan, database, delete, fold, fold_some, insert, mismatch, row, update};
@@ -31,7 +31,7 @@ use crate::support::wait::until_async;
 struct Mirror {
     fixture: TargetFixture,
     names: Vec<&'static str>,
-    tables: Vec<TableSchema>,
+    tables: Vec<SourceTable>,
     target: Target,
     executed: TransactionSet,
 }
@@ -145,7 +145,7 @@ impl Mirror {
         for change in parts.iter_mut().flat_map(|part| &mut part.changes) {
             let id = change.table();
             if minimal.contains(&id) {
-                let images = MinimalImages::new(&self.tables[id.0 as usize]).expect("the sink knows");
+                let images = MinimalImages::new(&self.tables[id.0 as usize].on_target()).expect("the sink knows");
                 *change = images.minimize(change.clone()).expect("a row of it");
             }
         }

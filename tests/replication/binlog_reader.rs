@@ -12,7 +12,7 @@ use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
 use peer_replication::stream::{BinlogPosition, DdlStep, ReaderEvent, TransactionId, TransactionSet, is_at_or_after};
 use peer_schema::row::{Change, DateTimeValue, Row, RowLayout, Value};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{ColumnKind, SchemaId, TableSchema};
+use peer_schema::table::{ColumnKind, SchemaId, SourceTable};
 use support::fake_server::RewritingProxy;
 use support::schema::TestSchema;
 use support::servers::servers;
@@ -41,13 +41,13 @@ async fn executed() -> TransactionSet {
     TransactionSet::parse(&text.unwrap()).unwrap()
 }
 
-async fn table_of(schema: &TestSchema, table: &str) -> TableSchema {
+async fn table_of(schema: &TestSchema, table: &str) -> SourceTable {
     let mut session = Session::connect(&with_connector(&database())).await.unwrap();
     let name = TableName::new(&schema.base, table);
     inspect::tables(&mut session, &[name]).await.unwrap().remove(0)
 }
 
-async fn open(from: TransactionSet, table: TableSchema, id: u32) -> BinlogReader {
+async fn open(from: TransactionSet, table: SourceTable, id: u32) -> BinlogReader {
     let options = ReaderOptions {
         server_id: 3_000_000_000 + std::process::id() * 16 + id,
         replica_uuid: format!("00000000-0000-4000-8000-{:08x}{id:04x}", std::process::id()),
@@ -446,7 +446,7 @@ async fn decoded_values_match_the_server_for_every_type() {
     drop(reader);
 }
 
-async fn small_table(schema: &TestSchema) -> TableSchema {
+async fn small_table(schema: &TestSchema) -> SourceTable {
     run(&[
         format!("CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(200))", schema.base),
         format!("CREATE TABLE {}.other (id INT PRIMARY KEY)", schema.base),

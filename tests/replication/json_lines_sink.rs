@@ -22,7 +22,7 @@ use peer_replication::stream::{
 };
 use peer_schema::row::{Change, Row, RowLayout};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, ColumnKind, SchemaId, TableSchema};
+use peer_schema::table::{Column, ColumnKind, SchemaId, SourceTable, TableSchema};
 use serde_json::{Value, json};
 use support::sink::SinkHarness;
 use tempfile::TempDir;
@@ -333,12 +333,16 @@ fn row(id: i32) -> Row {
     RowLayout::new(&table()).build(&[Some(&id.to_le_bytes())]).unwrap()
 }
 
-fn table() -> TableSchema {
+fn table() -> SourceTable {
     let kind = ColumnKind::Int {
         bytes: 4,
         unsigned: false,
     };
-    TableSchema::new(TableName::new("shop", "orders"), vec![Column::new("id", kind)], 1)
+    SourceTable::from(TableSchema::new(
+        TableName::new("shop", "orders"),
+        vec![Column::new("id", kind)],
+        1,
+    ))
 }
 
 /// A part of transaction `number` that inserts a row of that number.

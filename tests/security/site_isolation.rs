@@ -11,7 +11,7 @@ use peer_replication::ids::{Epoch, Incarnation, JobName, NodeId, SourceEpoch};
 use peer_replication::stream::Progress;
 use peer_replication::wire::Json;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, SourceTable, TableSchema};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -76,11 +76,11 @@ fn p13_forged_requests_cannot_write_to_the_source_or_read_other_schemas() {
             .unwrap(),
     );
     let key = ClusterKey::load(cluster.peers.peer_key("intruder").as_ref()).unwrap();
-    let users = TableSchema::new(
+    let users = SourceTable::from(TableSchema::new(
         TableName::new("mysql", "user"),
         vec![Column::new("User", ColumnKind::Char { bytes_max: 96 })],
         1,
-    );
+    ));
     let order = |order: Value| Request::OrderServer {
         job: job.clone(),
         is_source: true,
@@ -100,7 +100,7 @@ fn p13_forged_requests_cannot_write_to_the_source_or_read_other_schemas() {
         Request::DigestRows {
             job: job.clone(),
             server: ("127.0.0.1".into(), cluster.source.port),
-            table: Json::new(users.clone()),
+            table: Json::new(users.clone().into()),
             rows: Json::new(typed(json!("buckets"))),
         },
     ];
@@ -114,12 +114,16 @@ fn p13_forged_requests_cannot_write_to_the_source_or_read_other_schemas() {
                 "{request:?}: {answer:?}"
             );
         }
-        let mut contradictory = TableSchema::new(TableName::new(&cluster.schema.base, "t"), users.columns.clone(), 1);
+        let mut contradictory = SourceTable::from(TableSchema::new(
+            TableName::new(&cluster.schema.base, "t"),
+            users.columns.clone(),
+            1,
+        ));
         contradictory.key.as_mut().unwrap().columns = vec![7];
         let request = Request::DigestRows {
             job: job.clone(),
             server: ("127.0.0.1".into(), cluster.source.port),
-            table: Json::new(contradictory),
+            table: Json::new(contradictory.into()),
             rows: Json::new(typed(json!({ "keys": [] }))),
         };
         let answer = intruder.request(victim, &request).await;

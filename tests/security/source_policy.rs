@@ -13,7 +13,7 @@ use peer_replication::job::JobSpec;
 use peer_replication::stream::{CopyRow, Item, Progress, ProgressEdit, Resumption, TransactionSet};
 use peer_replication::verify::RowsRequest;
 use peer_replication::wire::{DATA, Json, decode_batch};
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use serde_json::{Value, json};
 
 use crate::advice::printed_fix::PrintedFix;
@@ -62,7 +62,7 @@ fn await_masked_rows(cluster: &TestCluster, count: u64) {
     until("masked rows", || (cluster.target_number(&sql) == count).then_some(()));
 }
 
-fn stored_table(cluster: &TestCluster) -> TableSchema {
+fn stored_table(cluster: &TestCluster) -> SourceTable {
     let sql = format!(
         "SELECT definition FROM {}.table_definition WHERE table_name = 't'",
         cluster.schema.meta
@@ -70,13 +70,13 @@ fn stored_table(cluster: &TestCluster) -> TableSchema {
     serde_json::from_str(&cluster.text(&servers().target, &sql)).unwrap()
 }
 
-fn forged(table: &TableSchema, edit: impl FnOnce(&mut TableSchema)) -> TableSchema {
+fn forged(table: &SourceTable, edit: impl FnOnce(&mut SourceTable)) -> SourceTable {
     let mut table = table.clone();
     edit(&mut table);
     table
 }
 
-fn without_mask(table: &TableSchema, name: &str) -> TableSchema {
+fn without_mask(table: &SourceTable, name: &str) -> SourceTable {
     forged(table, |table| {
         table.map = None;
         table.name.table = name.to_owned();
@@ -84,7 +84,7 @@ fn without_mask(table: &TableSchema, name: &str) -> TableSchema {
 }
 
 /// The mask stays on `email`, but that name moves to the other column.
-fn with_exchanged_names(table: &TableSchema) -> TableSchema {
+fn with_exchanged_names(table: &SourceTable) -> SourceTable {
     forged(table, |table| {
         table.columns.swap(1, 2);
         table.definition_mut().columns.swap(1, 2);
@@ -92,7 +92,7 @@ fn with_exchanged_names(table: &TableSchema) -> TableSchema {
 }
 
 /// Replaces the job's only stored definition.
-fn store(cluster: &TestCluster, table: &TableSchema) {
+fn store(cluster: &TestCluster, table: &SourceTable) {
     let hex = HEXLOWER.encode(&serde_json::to_vec(table).unwrap());
     cluster.on_target(&[&format!(
         "UPDATE {}.table_definition SET definition = _utf8mb4 x'{hex}'",
@@ -250,11 +250,11 @@ impl Intruder {
     }
 
     /// Asks for all rows of a table, and returns the response as text.
-    async fn read_rows(&self, table: &TableSchema) -> String {
+    async fn read_rows(&self, table: &SourceTable) -> String {
         let request = Request::DigestRows {
             job: self.spec.name.clone(),
             server: ("127.0.0.1".into(), self.spec.source.endpoint.port),
-            table: Json::new(forged(table, |table| table.key = None)),
+            table: Json::new(forged(table, |table| table.key = None).into()),
             rows: Json::new(RowsRequest::Contents(Vec::new())),
         };
         without_marker(match self.endpoint.request(self.victim, &request).await.unwrap() {
@@ -307,14 +307,14 @@ fn p18_hostile_member_gets_nothing_beyond_the_limits_of_the_secret() {
     cluster.on_source(&["CREATE TABLE {}.view_new (id INT PRIMARY KEY)"]);
     let end = position();
     let source_uuid = cluster.source_text("SELECT @@server_uuid");
-    let streaming = |table: &TableSchema, executed: &TransactionSet| Progress {
+    let streaming = |table: &SourceTable, executed: &TransactionSet| Progress {
         seq: Seq(1),
         executed: executed.clone().into(),
         source_uuid: source_uuid.clone(),
         tables: vec![table.clone()],
         ..Progress::default()
     };
-    let copying = |table: &TableSchema| Progress {
+    let copying = |table: &SourceTable| Progress {
         copy: vec![CopyRow::started(table.name.clone(), None)],
         ..streaming(table, &end)
     };

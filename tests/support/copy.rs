@@ -20,7 +20,7 @@ use peer_replication::stream::{Chunk, CopyRow, Item, PositionForm, ReaderEvent, 
 use peer_schema::row::key::key_of;
 use peer_schema::row::{Change, Key, Row, RowLayout};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 
 use super::accounts;
 use super::job::JobFile;
@@ -34,7 +34,7 @@ const BYTES_MAX: u64 = 64 << 20;
 
 /// What a target would hold.
 pub struct Sink {
-    table: TableSchema,
+    table: SourceTable,
     layout: RowLayout,
     pub by_key: BTreeMap<Key, Row>,
     pub bag: BTreeMap<Vec<u8>, u64>,
@@ -43,7 +43,7 @@ pub struct Sink {
 }
 
 impl Sink {
-    pub fn new(table: &TableSchema, passed: TransactionSet) -> Self {
+    pub fn new(table: &SourceTable, passed: TransactionSet) -> Self {
         let layout = RowLayout::new(table);
         Self {
             table: table.clone(),
@@ -118,7 +118,7 @@ pub struct CopyFixture {
     pub full_name: String,
     pub source: DatabaseSpec,
     pub conn: Conn,
-    pub table: TableSchema,
+    pub table: SourceTable,
     pub interleaver: Interleaver,
     pub reader: BinlogReader,
     pub chunks: ChunkReader,
@@ -347,7 +347,7 @@ impl CopyFixture {
 }
 
 /// Returns a scan of the whole table, which first locks out its writers.
-pub fn scan_request(source: DatabaseSpec, source_uuid: &str, table: &TableSchema) -> ScanRequest {
+pub fn scan_request(source: DatabaseSpec, source_uuid: &str, table: &SourceTable) -> ScanRequest {
     ScanRequest {
         source: with_connector(&source),
         source_uuid: source_uuid.to_owned(),
@@ -358,7 +358,7 @@ pub fn scan_request(source: DatabaseSpec, source_uuid: &str, table: &TableSchema
     }
 }
 
-pub async fn open_reader(source: &DatabaseSpec, table: &TableSchema, from: TransactionSet) -> BinlogReader {
+pub async fn open_reader(source: &DatabaseSpec, table: &SourceTable, from: TransactionSet) -> BinlogReader {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let number = COUNT.fetch_add(1, Ordering::Relaxed);
     let id = 1_000_000 + std::process::id() % 100_000 * 100 + number;

@@ -18,7 +18,7 @@ use peer_replication::ownership::AcquireRequest;
 use peer_replication::stream::{BinlogPosition, CopyPlan, Origin, Position, Progress, TransactionId, TransactionSet, TxnPart};
 use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, ColumnKind, SchemaId, TableSchema};
+use peer_schema::table::{Column, ColumnKind, SchemaId, SourceTable, TableSchema};
 
 use super::job::job_spec;
 use super::schema::TestSchema;
@@ -107,7 +107,7 @@ impl TargetFixture {
     }
 
     /// Acquired and started with this definition of the table.
-    pub async fn started_with(&self, owner: &str, table: TableSchema, copy: &[CopyPlan]) -> Target {
+    pub async fn started_with(&self, owner: &str, table: SourceTable, copy: &[CopyPlan]) -> Target {
         let mut target = self.acquire(owner).await;
         let started = target
             .start(first_progress(gtids("1-10"), SOURCE_UUID, vec![table]), copy)
@@ -116,7 +116,7 @@ impl TargetFixture {
         target
     }
 
-    pub fn table(&self) -> TableSchema {
+    pub fn table(&self) -> SourceTable {
         let kind = ColumnKind::Int {
             bytes: 4,
             unsigned: false,
@@ -126,12 +126,12 @@ impl TargetFixture {
             ..Column::new("id", kind.clone())
         };
         let create_sql = "CREATE TABLE `t` (\n  `id` int NOT NULL,\n  `v` int DEFAULT NULL,\n  PRIMARY KEY (`id`)\n) ENGINE=InnoDB AUTO_INCREMENT=7";
-        TableSchema {
+        SourceTable::from(TableSchema {
             definition: peer_schema::definition::TableDefinition::parse(create_sql, "")
                 .unwrap()
                 .into(),
             ..TableSchema::new(TableName::new(&self.schema.base, "t"), vec![id, Column::new("v", kind)], 1)
-        }
+        })
     }
 
     /// One transaction with these changes.
@@ -198,18 +198,18 @@ pub fn gtids(interval: &str) -> Position {
 }
 
 /// One group of these parts.
-pub fn fold(tables: &[TableSchema], parts: Vec<TxnPart>) -> Group {
+pub fn fold(tables: &[SourceTable], parts: Vec<TxnPart>) -> Group {
     fold_some(tables, parts, &[])
 }
 
 /// The same, with images that lack columns folded for the tables `folded`.
-pub fn fold_some(tables: &[TableSchema], parts: Vec<TxnPart>, folded: &[SchemaId]) -> Group {
+pub fn fold_some(tables: &[SourceTable], parts: Vec<TxnPart>, folded: &[SchemaId]) -> Group {
     let mut grouper = Grouper::new(GroupLimits {
         transactions: 1 << 30,
         bytes: 1 << 30,
     });
     for (id, table) in (0..).map(SchemaId).zip(tables) {
-        grouper.set_table(id, table.clone());
+        grouper.set_table(id, table.on_target());
     }
     grouper.set_folded(folded);
     for part in parts {
@@ -301,7 +301,7 @@ pub fn mismatch(error: &Error) -> (String, &str) {
 }
 
 /// The progress with which a job begins.
-pub fn first_progress(executed: Position, source_uuid: &str, tables: Vec<TableSchema>) -> Progress {
+pub fn first_progress(executed: Position, source_uuid: &str, tables: Vec<SourceTable>) -> Progress {
     Progress {
         executed,
         source_uuid: source_uuid.to_owned(),

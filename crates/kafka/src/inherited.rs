@@ -8,11 +8,11 @@ use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use itertools::Itertools;
-use peer_replication::check::{SourceFacts, TableFacts};
+use peer_replication::check::SourceFacts;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::kafka::{KafkaSink, RecordSpec};
 use peer_replication::job::{JobSpec, Risk, SinkSpec};
-use peer_schema::table::TableSchema;
+use peer_schema::table::{SourceTable, TableSchema};
 
 use crate::client::cluster::KafkaClient;
 use crate::client::partition_reader::FetchedRecord;
@@ -32,11 +32,11 @@ pub(crate) async fn require_continuity(
     client: &KafkaClient,
     spec: &JobSpec,
     sink: &KafkaSink,
-    tables: &[&TableSchema],
+    tables: &[&SourceTable],
     explain: fn(&FormatError, &KafkaSink) -> Diagnostic,
 ) -> Result<(), KafkaError> {
     let records = &sink.records;
-    let topic_of = |table: &TableSchema| records.topic.render(&records.topic_prefix, table.target_name());
+    let topic_of = |table: &SourceTable| records.topic.render(&records.topic_prefix, table.target_name());
     let topics = tables.iter().map(|table| topic_of(table)).unique().collect_vec();
     let mut extents = client.committed_extents(&topics).await?;
     extents.retain(|_, extent| extent.iter().any(|offsets| offsets.end > 0));
@@ -48,7 +48,7 @@ pub(crate) async fn require_continuity(
     if spec.accepts(Risk::MovedKeys) {
         return Ok(());
     }
-    let tables = tables.map(|table| table.on_target().into_owned()).collect_vec();
+    let tables = tables.map(|table| table.on_target()).collect_vec();
     let placements = Encoder::placements(records, &tables).map_err(|error| error.diagnostic(sink))?;
     require_readable(client, &Vec::from_iter(placements.keys().cloned())).await?;
     let mut reads = Vec::new();
@@ -69,7 +69,7 @@ pub(crate) async fn require_continuity(
 }
 
 /// Whether `records` write some of the table's values otherwise than Debezium's defaults do, although the job does not say so.
-pub(crate) fn has_open_encoding(spec: &JobSpec, records: &RecordSpec, table: &TableSchema) -> bool {
+pub(crate) fn has_open_encoding(spec: &JobSpec, records: &RecordSpec, table: &SourceTable) -> bool {
     let SinkSpec::Kafka(defined) = &spec.sink.kind else {
         return false;
     };
@@ -78,7 +78,7 @@ pub(crate) fn has_open_encoding(spec: &JobSpec, records: &RecordSpec, table: &Ta
 }
 
 /// Returns the definitions that the facts give exactly. They lack a shard's key, and definitions that were left out to save space.
-pub(crate) fn described_tables(source: &SourceFacts, spec: &JobSpec) -> Vec<TableSchema> {
+pub(crate) fn described_tables(source: &SourceFacts, spec: &JobSpec) -> Vec<SourceTable> {
     let job_tables = source.job_tables(spec);
     let shards = job_tables.iter().filter(|table| table.rows.has_origin());
     let shards: BTreeSet<_> = shards.map(|table| &table.target).collect();
@@ -86,7 +86,8 @@ pub(crate) fn described_tables(source: &SourceFacts, spec: &JobSpec) -> Vec<Tabl
         .tables
         .iter()
         .filter(|table| table.definition.is_some() && !shards.contains(&table.target));
-    described.map(TableFacts::on_target).collect()
+    // The facts already have the mapping applied.
+    described.map(|table| TableSchema::clone(&table.on_target()).into()).collect()
 }
 
 async fn require_readable(client: &KafkaClient, topics: &[String]) -> Result<(), KafkaError> {

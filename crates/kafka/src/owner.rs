@@ -10,7 +10,7 @@ use peer_replication::job::kafka::KafkaSink;
 use peer_replication::ownership::AcquireRequest;
 use peer_replication::stream::{BinlogPosition, CopyRow, Fingerprint, Progress, TransactionId, TransactionSet};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::brokers;
 use crate::client::cluster::KafkaClient;
@@ -94,7 +94,7 @@ impl FencedWriter {
     }
 
     /// See `MetaContent::stored_tables`.
-    pub(crate) fn stored_tables(&self) -> Result<Vec<TableSchema>, KafkaError> {
+    pub(crate) fn stored_tables(&self) -> Result<Vec<SourceTable>, KafkaError> {
         Ok(self.writer.content().stored_tables()?)
     }
 

@@ -9,7 +9,7 @@ use peer_replication::diagnostic::Diagnostic;
 use peer_replication::job::Risk;
 use peer_replication::job::kafka::KafkaSink;
 use peer_schema::row::Row;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable, TargetTable};
 
 use crate::client::cluster::KafkaClient;
 use crate::connection::producer_settings;
@@ -44,7 +44,7 @@ impl<'a> Publisher<'a> {
     pub(crate) async fn open(
         client: Option<&KafkaClient>,
         sink: &'a KafkaSink,
-        tables: &[TableSchema],
+        tables: &[SourceTable],
         written: &WrittenTopics,
         accepted: &[Risk],
     ) -> Result<Self, KafkaError> {
@@ -58,7 +58,7 @@ impl<'a> Publisher<'a> {
             .diagnostic(sink)
             .into());
         }
-        let tables: Vec<TableSchema> = tables.iter().map(|table| table.on_target().into_owned()).collect();
+        let tables: Vec<TargetTable> = tables.iter().map(|table| table.on_target()).collect();
         let mut encoder = Encoder::new(&sink.records, &tables)
             .and_then(|encoder| encoder.exact(accepted))
             .map_err(|error| error.diagnostic(sink))?;

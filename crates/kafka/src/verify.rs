@@ -12,7 +12,7 @@ use peer_replication::stream::Progress;
 use peer_replication::verify::DifferenceKind;
 use peer_schema::row::Row;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 use serde_json::Value;
 use tokio::sync::mpsc;
 
@@ -71,7 +71,7 @@ impl JobTopics {
     /// Folds the topic of one table; `None` if the table's records have no key that identifies a row.
     pub async fn load(
         &self,
-        table: &TableSchema,
+        table: &SourceTable,
         is_written_by_other_job: impl Fn(&TableName) -> bool,
         spill: SpillFolder,
     ) -> Result<Option<TopicRows>, KafkaError> {
@@ -143,7 +143,7 @@ impl RecordDigest {
 pub fn digest_rows(
     spec: &JobSpec,
     sink: &KafkaSink,
-    table: &TableSchema,
+    table: &SourceTable,
     rows: &[Row],
     salt: u64,
 ) -> Result<Vec<String>, KafkaError> {
@@ -163,18 +163,18 @@ pub fn digest_rows(
 ///
 /// # Errors
 /// Same as [`digest_rows`].
-pub fn display_rows(spec: &JobSpec, sink: &KafkaSink, table: &TableSchema, rows: &[Row]) -> Result<Vec<RowDisplay>, KafkaError> {
+pub fn display_rows(spec: &JobSpec, sink: &KafkaSink, table: &SourceTable, rows: &[Row]) -> Result<Vec<RowDisplay>, KafkaError> {
     summarize(spec, sink, table, rows, |row| display(row.fields()))
 }
 
 fn summarize<T>(
     spec: &JobSpec,
     sink: &KafkaSink,
-    table: &TableSchema,
+    table: &SourceTable,
     rows: &[Row],
     summary: impl Fn(&BareRow) -> T,
 ) -> Result<Vec<T>, KafkaError> {
-    Encoder::new(&sink.records, &[table.on_target().into_owned()])
+    Encoder::new(&sink.records, &[table.on_target()])
         .and_then(|encoder| encoder.exact(&spec.accept)?.summarize(SchemaId(0), rows, summary))
         .map_err(|error| error.diagnostic(sink).into())
 }

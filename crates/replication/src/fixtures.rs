@@ -30,14 +30,15 @@ pub fn spec(name: &str) -> JobSpec {
 
 /// Returns the table `s.t` with a key `id` and these other `parts`, under a rule with these settings.
 #[cfg(test)]
-pub(crate) fn ruled_table(parts: &str, rule: &str) -> peer_schema::table::TableSchema {
+pub(crate) fn ruled_table(parts: &str, rule: &str) -> peer_schema::table::SourceTable {
     use peer_schema::sql::name::TableName;
-    use peer_schema::table::{RowHistory, TableSchema, TargetRole};
+    use peer_schema::table::{RowHistory, TargetRole};
 
     let sql = format!("CREATE TABLE t (id int NOT NULL, {parts}, PRIMARY KEY (id)) DEFAULT CHARSET=latin1");
     let mut wanted = crate::scope::TableSelector::default();
     wanted.selection.rules = vec![toml::from_str(&format!("schema = 's'\n{rule}")).unwrap()];
-    let table = TableSchema::defined(TableName::new("s", "t"), (*peer_schema::fixtures::parsed(&sql)).clone());
+    let table =
+        peer_schema::table::SourceTable::defined(TableName::new("s", "t"), (*peer_schema::fixtures::parsed(&sql)).clone());
     let mut table = crate::scope::with_map(table, &wanted, &[]).unwrap();
     table.set_contract(TargetRole::Replica, RowHistory::default());
     table

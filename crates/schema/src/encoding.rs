@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::row::image::PartialRow;
 use crate::row::{Change, Row};
-use crate::table::TableSchema;
+use crate::table::SourceTable;
 
 /// Decodes a byte string as a slice of the context. It allocates nothing, so it does not count against the decoder's memory limit.
 fn decode_slice<'de>(decoder: &mut impl BorrowDecoder<'de, Context = Bytes>) -> Result<Bytes, DecodeError> {
@@ -77,17 +77,17 @@ fn decode_plain_change<'de>(tag: u32, decoder: &mut impl BorrowDecoder<'de, Cont
 }
 
 /// A table is encoded as its JSON text, which is validated when it is deserialized.
-impl Encode for TableSchema {
+impl Encode for SourceTable {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let text = serde_json::to_string(self).map_err(|error| EncodeError::OtherString(error.to_string()))?;
         text.encode(encoder)
     }
 }
 
-impl<Context> Decode<Context> for TableSchema {
+impl<Context> Decode<Context> for SourceTable {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         serde_json::from_str(&String::decode(decoder)?).map_err(|error| DecodeError::OtherString(error.to_string()))
     }
 }
 
-impl_borrow_decode!(TableSchema);
+impl_borrow_decode!(SourceTable);

@@ -7,7 +7,7 @@ use peer_replication::job::MysqlSink;
 use peer_replication::scope::{JobScope, hides_filter};
 use peer_replication::stream::Catalog;
 use peer_schema::definition::{ServerVersion, TableDefinition};
-use peer_schema::table::{RowHistory, RowProvenance, TableSchema, TargetRole};
+use peer_schema::table::{RowHistory, RowProvenance, SourceTable, TargetRole};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -34,7 +34,7 @@ pub(crate) fn is_outdated(stored: &Value) -> bool {
 }
 
 /// Converts an outdated definition, without a contract.
-pub(crate) fn upgrade(mut stored: Value) -> Result<TableSchema, Unreadable> {
+pub(crate) fn upgrade(mut stored: Value) -> Result<SourceTable, Unreadable> {
     let object = format!("the definition of {}.{}", stored["name"]["schema"], stored["name"]["table"]);
     let invalid = |error| Unreadable::json(&object, &error);
     let text = stored["create_sql"].as_str().unwrap_or_default().to_owned();
@@ -44,7 +44,7 @@ pub(crate) fn upgrade(mut stored: Value) -> Result<TableSchema, Unreadable> {
     if former.is_resync_requested {
         stored["state"].set("resync_command", "explicit");
     }
-    let mut table: TableSchema = serde_json::from_value(stored).map_err(invalid)?;
+    let mut table: SourceTable = serde_json::from_value(stored).map_err(invalid)?;
     // Until format 4, the text came from SHOW CREATE TABLE, which omits a parent's schema and does not say which indexes are implicit.
     if table.definition.server == ServerVersion::default() {
         let printed = TableDefinition::from_server(&text, &table.name.schema, ServerVersion::default());
@@ -91,7 +91,7 @@ pub fn upgrade_definition(stored: &str) -> Result<Option<String>, Unreadable> {
 
 /// Replaces a provisional contract. `has_copied` says whether the job has copied this table, which it does only into an empty one
 /// unless its settings say otherwise.
-pub fn settle_contract(table: &mut TableSchema, sink: &MysqlSink, has_copied: bool) {
+pub fn settle_contract(table: &mut SourceTable, sink: &MysqlSink, has_copied: bool) {
     let existing = sink.history_of_existing_rows();
     let contract = table.contract().into_owned();
     let has_hidden_filter = table.map.as_ref().is_some_and(|map| map.filter.is_some()) && contract.boundary().is_none();
@@ -130,7 +130,7 @@ pub fn upgrade_catalog(catalog: &mut Value) -> Result<(), Unreadable> {
 ///
 /// # Errors
 /// A mapping cannot be expressed as a rule.
-pub fn derive_scope(tables: &[TableSchema]) -> Result<JobScope, Unreadable> {
+pub fn derive_scope(tables: &[SourceTable]) -> Result<JobScope, Unreadable> {
     let rules: Vec<Value> = tables.iter().map(rule_of).collect();
     let skipped = tables.iter().find_map(|table| Some(table.map.as_ref()?.skip.clone()));
     // A job that only names its tables has the first form, and must find its own scope equal to the stored one.
@@ -141,7 +141,7 @@ pub fn derive_scope(tables: &[TableSchema]) -> Result<JobScope, Unreadable> {
     JobScope::deserialize(scope).map_err(|error| Unreadable::json("the mapping of a table", &error))
 }
 
-fn rule_of(table: &TableSchema) -> Value {
+fn rule_of(table: &SourceTable) -> Value {
     let mut rule = json!(table.name);
     let Some(map) = &table.map else { return rule };
     let names = || {
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
     use crate::job_document;
 
-    fn converted(edit: impl FnOnce(&mut Value)) -> TableSchema {
+    fn converted(edit: impl FnOnce(&mut Value)) -> SourceTable {
         let column = |name| json!({"name": name, "kind": {"int": {"bytes": 4, "unsigned": false}}, "is_nullable": false, "is_generated": false});
         let mut old = json!({
             "name": {"schema": "s", "table": "t"}, "columns": [column("id"), column("p")], "has_secondary_unique": false,
@@ -187,7 +187,7 @@ mod tests {
         serde_json::from_str(&text).expect("is current")
     }
 
-    fn settled(mut table: TableSchema, existing_table: ExistingTable, has_copied: bool) -> (TableKind, RowProvenance) {
+    fn settled(mut table: SourceTable, existing_table: ExistingTable, has_copied: bool) -> (TableKind, RowProvenance) {
         let mut document = job_document::tests::old_document();
         job_document::upgrade(&mut document).expect("converts");
         let mut sink = from_document(&document)

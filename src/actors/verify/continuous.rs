@@ -26,7 +26,7 @@ use peer_replication::verify::{
 };
 use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
@@ -179,7 +179,7 @@ impl ContinuousVerifier {
         ComparedTarget::new(&self.peer, &self.spec)
     }
 
-    fn args(&self, tables: Vec<Arc<TableSchema>>, copy: Vec<CopyRow>, report: watch::Sender<VerifyReport>) -> VerifyArgs {
+    fn args(&self, tables: Vec<Arc<SourceTable>>, copy: Vec<CopyRow>, report: watch::Sender<VerifyReport>) -> VerifyArgs {
         streaming_args(
             &self.peer,
             &self.job,
@@ -457,7 +457,7 @@ impl ContinuousVerifier {
 /// A cached snapshot of a job's table definitions and copy state.
 #[derive(Default)]
 struct KnownTables {
-    tables: Vec<Arc<TableSchema>>,
+    tables: Vec<Arc<SourceTable>>,
     copy: Vec<CopyRow>,
     /// An empty report for these tables, used as the starting point of each comparison.
     report: VerifyReport,

@@ -31,12 +31,13 @@ use peer_replication::job::database::{DatabaseSpec, address};
 use peer_replication::job::{JobSpec, SinkStatus, Task};
 use peer_replication::stream::CopyRow;
 use peer_replication::topology::Purpose;
+use peer_replication::verify::DigestedTable;
 use peer_replication::verify::{
     ExtraRows, NAMED, ROWS_MAX, Repair, RowsRequest, RowsResponse, TableResult, VerifyReport, VerifyRequest, query_timeout,
 };
 use peer_replication::wire::Json;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::{SourceTable, TableSchema};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -134,7 +135,7 @@ pub(crate) async fn digest_rows(
     peer: &PeerHandle,
     spec: &JobSpec,
     server: &(String, u16),
-    table: &TableSchema,
+    table: &DigestedTable,
     rows: &RowsRequest,
 ) -> Result<Response, Diagnostic> {
     Ok(match answer_query(peer, spec, server, table, rows).await {
@@ -148,11 +149,11 @@ async fn answer_query(
     peer: &PeerHandle,
     spec: &JobSpec,
     server: &(String, u16),
-    table: &TableSchema,
+    table: &DigestedTable,
     rows: &RowsRequest,
 ) -> Result<RowsResponse, FlowError> {
     let mut answer = read_source(peer, spec, server, table, rows).await?;
-    topics::digest_answer(spec, table, rows, &mut answer)?;
+    topics::digest_answer(spec, &table.table, rows, &mut answer)?;
     Ok(answer)
 }
 
@@ -160,7 +161,7 @@ async fn read_source(
     peer: &PeerHandle,
     spec: &JobSpec,
     server: &(String, u16),
-    table: &TableSchema,
+    table: &DigestedTable,
     rows: &RowsRequest,
 ) -> Result<RowsResponse, Error> {
     let connector = peer.me().connector();
@@ -171,10 +172,10 @@ async fn read_source(
         connector.database(&spec.database(Task::Source).at(server))
     };
     if !matches!(rows, RowsRequest::TableNames | RowsRequest::Definitions) {
-        credentials::permit_schemas(&server, [table.name.schema.as_str()])?;
+        credentials::permit_schemas(&server, [table.table.name.schema.as_str()])?;
         let policy = credentials::source_policy(peer.me().connector(), spec)?;
         let digesters = peer.verifications().digesters();
-        digesters.require_clearance(&server, &policy, table, rows).await?;
+        digesters.require_clearance(&server, &policy, &table.table, rows).await?;
         return digesters.answer(&server, table, rows).await;
     }
     let mut session = session::connect(&server).await?;
@@ -193,9 +194,9 @@ async fn read_source(
 }
 
 /// Returns the tables as a resynchronization would find them on a target that has lost the job's progress.
-async fn unrecorded_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<Vec<TableSchema>, Diagnostic> {
-    let no_table = Arc::new(TableSchema::new(TableName::new("", ""), Vec::new(), 0));
-    let answer = query_source(peer, spec)(no_table, RowsRequest::Definitions).await;
+async fn unrecorded_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<Vec<SourceTable>, Diagnostic> {
+    let no_table = Arc::new(SourceTable::from(TableSchema::new(TableName::new("", ""), Vec::new(), 0)));
+    let answer = query_source(peer, spec)(no_table.into(), RowsRequest::Definitions).await;
     let fault = |error: FlowError| error.diagnostic();
     let mut tables = answer.map_err(fault)?.definitions;
     if let Some(sink) = spec.sink.as_mysql() {
@@ -387,7 +388,7 @@ async fn query_peer(
     source: &NodeId,
     spec: &JobSpec,
     server: (String, u16),
-    table: &TableSchema,
+    table: &DigestedTable,
     rows: &RowsRequest,
 ) -> Result<RowsResponse, FlowError> {
     let me = peer.me();
@@ -402,7 +403,7 @@ async fn query_peer(
     };
     let gone = || FlowError::Ended("both sides were being compared, because the peer that runs the source task is gone");
     let address = me.address_of(source).ok_or_else(gone)?;
-    let limit = query_timeout(table);
+    let limit = query_timeout(&table.table);
     let answered = timeout(limit, me.endpoint().request(address, &question)).await;
     match answered.map_err(|_| FlowError::Silent { limit })?? {
         Response::RowsDigested(answer) => Ok(answer.into_inner()),
@@ -461,7 +462,7 @@ pub(super) async fn compare_all(args: VerifyArgs, target: &ComparedTarget, job: 
     if let Some(first) = compared.first().filter(|_| args.await_copy.is_none())
         && target.scope(job).await?.is_some_and(|scope| scope.has_masks())
     {
-        let now = query_source(Arc::clone(first), RowsRequest::TableNames).await?;
+        let now = query_source(Arc::clone(first).into(), RowsRequest::TableNames).await?;
         comparison::await_applied(&applied, &now.executed).await?;
     }
     target.compare(job, args).await?;
@@ -474,7 +475,7 @@ pub(super) async fn compare_all(args: VerifyArgs, target: &ComparedTarget, job: 
         let known: BTreeSet<_> = known.map(|table| &table.name).collect();
         Ok::<_, FlowError>(selected.into_iter().filter(|name| !known.contains(name)).collect::<Vec<_>>())
     };
-    let selected = query_source(first, RowsRequest::TableNames).await?;
+    let selected = query_source(first.into(), RowsRequest::TableNames).await?;
     let mut missing = unknown(selected.tables).await?;
     if !missing.is_empty() {
         comparison::await_applied(&applied, &selected.executed).await?;
@@ -524,11 +525,11 @@ pub(super) async fn begin(
     peer: &PeerHandle,
     job: &JobId,
     spec: &JobSpec,
-    tables: Vec<TableSchema>,
+    tables: Vec<SourceTable>,
     copy: &[CopyRow],
     order: VerifyRequest,
     before: Option<VerifyReport>,
-) -> Result<(Vec<Arc<TableSchema>>, VerifyReport), Diagnostic> {
+) -> Result<(Vec<Arc<SourceTable>>, VerifyReport), Diagnostic> {
     if let Some(unknown) = order
         .tables
         .iter()
@@ -548,8 +549,8 @@ pub(super) async fn begin(
             .await
             .map_err(|error| error.diagnostic())?;
     }
-    let is_chosen = |table: &TableSchema| order.tables.is_empty() || order.tables.contains(&table.name);
-    let tables: Vec<Arc<TableSchema>> = tables.into_iter().filter(is_chosen).map(Arc::new).collect();
+    let is_chosen = |table: &SourceTable| order.tables.is_empty() || order.tables.contains(&table.name);
+    let tables: Vec<Arc<SourceTable>> = tables.into_iter().filter(is_chosen).map(Arc::new).collect();
     let target = ComparedTarget::new(peer, spec);
     let scope = spec.scope();
     // A table whose resync has begun but not ended is left out of the comparison.
@@ -592,7 +593,7 @@ pub(super) async fn begin(
 }
 
 /// Returns the indexes of the tables that were small when their copy began. Only `peer copy` runs while that is still true.
-fn small_tables(tables: &[Arc<TableSchema>], copy: &[CopyRow], report: &VerifyReport) -> Vec<usize> {
+fn small_tables(tables: &[Arc<SourceTable>], copy: &[CopyRow], report: &VerifyReport) -> Vec<usize> {
     let small = copy
         .iter()
         .filter(|row| row.rows_estimate.is_some_and(|rows| rows <= ROWS_MAX as u64));
@@ -605,7 +606,7 @@ fn small_tables(tables: &[Arc<TableSchema>], copy: &[CopyRow], report: &VerifyRe
 
 /// Returns why a table is excluded from the comparison, or `None` if its rows must match.
 fn exclusion_reason(
-    table: &TableSchema,
+    table: &SourceTable,
     is_copied: bool,
     extra_rows: ExtraRows,
     request: &VerifyRequest,
@@ -716,7 +717,7 @@ pub(super) fn streaming_args(
     job: &JobId,
     spec: &JobSpec,
     target: &ComparedTarget,
-    tables: Vec<Arc<TableSchema>>,
+    tables: Vec<Arc<SourceTable>>,
     copy: Vec<CopyRow>,
     report: watch::Sender<VerifyReport>,
 ) -> VerifyArgs {

@@ -11,7 +11,7 @@ use peer_replication::scope::JobScope;
 use peer_replication::stream::CopyRow;
 use peer_replication::verify::VerifyReport;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use tracing::warn;
 
 use crate::actors::handle::PeerHandle;
@@ -31,7 +31,7 @@ impl ComparedTarget {
         }
     }
 
-    pub(super) async fn tables(&self, job: &JobId) -> Result<(Vec<TableSchema>, Vec<CopyRow>), FlowError> {
+    pub(super) async fn tables(&self, job: &JobId) -> Result<(Vec<SourceTable>, Vec<CopyRow>), FlowError> {
         match self {
             Self::Mysql(target) => Ok(target.tables(job).await?),
             Self::Kafka(topics) => topics.progress().await.map(|progress| (progress.tables, progress.copy)),

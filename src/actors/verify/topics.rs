@@ -26,7 +26,7 @@ use peer_replication::verify::{
 use peer_schema::definition::TableDefinition;
 use peer_schema::printable::shortened;
 use peer_schema::row::{Key, Row};
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
@@ -46,7 +46,7 @@ const MALFORMED: FlowError =
 /// The job could not publish one of the rows.
 pub(crate) fn digest_answer(
     spec: &JobSpec,
-    table: &TableSchema,
+    table: &SourceTable,
     request: &RowsRequest,
     answer: &mut RowsResponse,
 ) -> Result<(), FlowError> {
@@ -128,7 +128,9 @@ impl TopicComparison {
 
     async fn compare_table(&self, args: &VerifyArgs, topics: &JobTopics, index: usize) -> Result<(), FlowError> {
         let table = &args.tables[index];
-        let outline = (args.query_source)(Arc::clone(table), RowsRequest::Outline).await?.outline;
+        let outline = (args.query_source)(Arc::clone(table).into(), RowsRequest::Outline)
+            .await?
+            .outline;
         let difference = column_difference(table, outline.ok_or(MALFORMED)?.definition.as_ref());
         args.report
             .send_modify(|report| report.tables[index].definition_differences.extend(difference));
@@ -172,7 +174,7 @@ impl TopicComparison {
     }
 
     /// Whether an event has changed the table without records since `topics` was read.
-    async fn has_changed(&self, topics: &JobTopics, table: &TableSchema) -> Result<bool, FlowError> {
+    async fn has_changed(&self, topics: &JobTopics, table: &SourceTable) -> Result<bool, FlowError> {
         let state = |progress: &Progress| {
             let definition = progress.tables.iter().find(|known| known.name == table.name).cloned();
             (definition, progress.copy.iter().find(|row| row.table == table.name).cloned())
@@ -182,7 +184,7 @@ impl TopicComparison {
 }
 
 /// Describes the columns that the source has gained or lost without the job's knowledge. The rows are compared without them.
-fn column_difference(table: &TableSchema, current: Option<&TableDefinition>) -> Option<String> {
+fn column_difference(table: &SourceTable, current: Option<&TableDefinition>) -> Option<String> {
     let names = |definition: &TableDefinition| -> BTreeSet<String> {
         let names = definition.columns.iter().map(|column| &column.name);
         names.filter(|name| table.is_replicated(name)).cloned().collect()
@@ -211,7 +213,7 @@ struct TableComparison<'a> {
     sink: &'a KafkaSink,
     /// The table's index in the report.
     index: usize,
-    table: &'a Arc<TableSchema>,
+    table: &'a Arc<SourceTable>,
     rows: &'a TopicRows,
     /// The source's key of each differing row that is reported once the topic's row is found, by the id of its record key.
     requested: SpillMap,
@@ -233,7 +235,7 @@ impl TableComparison<'_> {
                 records: serde_json::json!(self.sink.records),
                 salt: self.rows.salt(),
             };
-            let mut answer = (self.args.query_source)(Arc::clone(self.table), question).await?;
+            let mut answer = (self.args.query_source)(Arc::clone(self.table).into(), question).await?;
             low = answer.ranges.pop().ok_or(MALFORMED)?.high;
             compared += answer.rows.len() as u64;
             let mut suspects = Vec::new();
@@ -373,7 +375,7 @@ impl TableComparison<'_> {
         let mut found: HashMap<Key, SourceRow> = HashMap::new();
         let mut open: Vec<&[Key]> = keys.chunks(KEYS_MAX).collect();
         while let Some(some) = open.pop() {
-            match (self.args.query_source)(Arc::clone(self.table), RowsRequest::RecordContents(some.to_vec())).await {
+            match (self.args.query_source)(Arc::clone(self.table).into(), RowsRequest::RecordContents(some.to_vec())).await {
                 Ok(answer) => {
                     let rows = display_rows(self.spec, self.sink, self.table, &rows_of(&answer.contents)?)?;
                     found.extend(

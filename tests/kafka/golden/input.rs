@@ -15,7 +15,7 @@ use peer_replication::stream::{DdlKind, ReaderEvent};
 use peer_schema::definition::DdlSession;
 use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 
 use super::file::FOLDER;
 use crate::support::servers::{Server, servers};
@@ -46,17 +46,17 @@ pub async fn server_with_vectors() -> Server {
     if is_old { servers().source } else { servers().target }
 }
 
-pub type CopiedTable = (TableSchema, Vec<Row>);
+pub type CopiedTable = (SourceTable, Vec<Row>);
 
 pub enum Step {
     Transaction {
-        tables: Vec<TableSchema>,
+        tables: Vec<SourceTable>,
         statements: Vec<(String, Vec<Change>)>,
     },
     Ddl {
         sql: String,
         kind: DdlKind,
-        tables: Vec<(Option<TableSchema>, Option<TableSchema>)>,
+        tables: Vec<(Option<SourceTable>, Option<SourceTable>)>,
     },
     Copy(Box<CopiedTable>),
 }
@@ -88,7 +88,7 @@ struct Recorder {
     schema: String,
     writer: Conn,
     session: Session,
-    tables: Vec<TableSchema>,
+    tables: Vec<SourceTable>,
     /// `None` if definitions have changed since it was opened.
     reader: Option<BinlogReader>,
     is_in_transaction: bool,
@@ -130,7 +130,7 @@ impl Recorder {
         self.copy(&self.tables).await
     }
 
-    async fn copy(&self, tables: &[TableSchema]) -> Vec<CopiedTable> {
+    async fn copy(&self, tables: &[SourceTable]) -> Vec<CopiedTable> {
         let mut chunks = ChunkReader::open(&with_connector(&database(self.server))).await.unwrap();
         let mut copied = Vec::new();
         for table in tables {
@@ -233,10 +233,9 @@ fn names_before_and_after(statement: DdlStatement) -> Vec<(TableName, Option<Tab
     }
 }
 
-fn in_g(table: &TableSchema) -> TableSchema {
-    TableSchema {
-        name: TableName::new("g", &table.name.table),
-        schema_collation: Some("utf8mb4_0900_ai_ci".into()),
-        ..table.clone()
-    }
+fn in_g(table: &SourceTable) -> SourceTable {
+    let mut table = table.clone();
+    table.name.schema = "g".into();
+    table.schema_collation = Some("utf8mb4_0900_ai_ci".into());
+    table
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use peer_kafka::format::{ChunkPosition, Encoder, FormatError, Record, RecordSource, SchemaEvent};
 use peer_replication::job::kafka::{RecordFormat, RecordSpec};
 use peer_replication::stream::{DdlKind, TransactionId};
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable, TargetTable};
 use strum::VariantArray;
 
 use comparison::{TextRecord, compare, members};
@@ -26,6 +26,10 @@ struct Replay<'a> {
     file: &'a GoldenFile,
     spec: &'a RecordSpec,
     records: Vec<TextRecord>,
+}
+
+fn on_target(tables: &[SourceTable]) -> Vec<TargetTable> {
+    tables.iter().map(SourceTable::on_target).collect()
 }
 
 impl<'a> Replay<'a> {
@@ -49,7 +53,7 @@ impl<'a> Replay<'a> {
         let tables: Vec<_> = copied.iter().map(|(table, _)| table.clone()).collect();
         let ids: Vec<_> = (0..).map(SchemaId).take(tables.len()).collect();
         let filled: Vec<_> = ids.iter().zip(copied).filter(|(_, (_, rows))| !rows.is_empty()).collect();
-        self.encode(&tables, |encoder, source, out| {
+        self.encode(&on_target(&tables), |encoder, source, out| {
             encoder.copy_begins(&ids, source, out)?;
             filled.iter().enumerate().try_for_each(|(at, (id, (_, rows)))| {
                 let place = ChunkPosition {
@@ -66,7 +70,7 @@ impl<'a> Replay<'a> {
     fn step(&mut self, step: &Step) {
         let file = self.file;
         match step {
-            Step::Transaction { tables, statements } => self.encode(tables, |encoder, source, out| {
+            Step::Transaction { tables, statements } => self.encode(&on_target(tables), |encoder, source, out| {
                 for (sql, changes) in statements {
                     let wanted = changes
                         .iter()
@@ -86,6 +90,8 @@ impl<'a> Replay<'a> {
                 encoder.end_transaction(source, out)
             }),
             Step::Ddl { sql, kind, tables } => {
+                let shown = |table: &Option<SourceTable>| table.as_ref().map(SourceTable::on_target);
+                let tables: Vec<_> = tables.iter().map(|(old, new)| (shown(old), shown(new))).collect();
                 let tables: Vec<_> = tables.iter().map(|(old, new)| (old.as_ref(), new.as_ref())).collect();
                 self.ddl(&SchemaEvent {
                     sql,
@@ -95,7 +101,7 @@ impl<'a> Replay<'a> {
                 });
             }
             Step::Copy(copied) if !file.has_table(&copied.0.name) => {}
-            Step::Copy(copied) => self.encode(std::slice::from_ref(&copied.0), |encoder, source, out| {
+            Step::Copy(copied) => self.encode(&[copied.0.on_target()], |encoder, source, out| {
                 encoder.chunk(SchemaId(0), &copied.1, ChunkPosition::default(), source, out)
             }),
         }
@@ -122,7 +128,7 @@ impl<'a> Replay<'a> {
 
     fn encode(
         &mut self,
-        tables: &[TableSchema],
+        tables: &[TargetTable],
         feed: impl FnOnce(&mut Encoder, &RecordSource<'_>, &mut Vec<Record>) -> Result<(), FormatError>,
     ) {
         let gtid = TransactionId::parse("11111111-1111-1111-1111-111111111111:7").unwrap();

@@ -22,7 +22,7 @@ use peer_replication::stream::{
     BEHIND_MS, BinlogPosition, CopyRow, Ddl, LagClock, Position, Progress, TransactionId, TransactionSet, as_ms,
 };
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{TableKind, TableSchema};
+use peer_schema::table::{SourceTable, TableKind};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -344,13 +344,13 @@ impl SinkMeter {
         self.state.lock().status.scope = scope.map(JobScope::digest).unwrap_or_default();
     }
 
-    pub fn set_tables(&self, tables: &[TableSchema], kind_of: impl Fn(&TableSchema) -> TableKind) {
+    pub fn set_tables(&self, tables: &[SourceTable], kind_of: impl Fn(&SourceTable) -> TableKind) {
         self.state.lock().status.details.table_kinds = KindGroup::all(tables, &kind_of);
         self.table_stats.set_tables(tables, kind_of);
     }
 
     /// Counts changes that have been applied. The ids in `tally` are indexes into `tables`.
-    pub fn count_changes(&self, tally: &ChangeTally, tables: &[TableSchema]) {
+    pub fn count_changes(&self, tally: &ChangeTally, tables: &[SourceTable]) {
         self.table_stats.add_changes(tally, tables);
     }
 

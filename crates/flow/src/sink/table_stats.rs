@@ -16,7 +16,7 @@ use peer_replication::stream::DdlStep;
 use peer_replication::text::wall_time::rfc3339;
 use peer_replication::verify::{LastVerdict, NewNames, VerifyReport};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{TableKind, TableSchema};
+use peer_schema::table::{SourceTable, TableKind};
 use tokio::sync::watch;
 
 use crate::sink::job_registry::JobRegistry;
@@ -48,7 +48,7 @@ struct State {
 
 impl TableStats {
     /// Replaces the list of tables. A table that remains keeps its statistics.
-    pub(crate) fn set_tables(&self, tables: &[TableSchema], kind_of: impl Fn(&TableSchema) -> TableKind) {
+    pub(crate) fn set_tables(&self, tables: &[SourceTable], kind_of: impl Fn(&SourceTable) -> TableKind) {
         let state = &mut *self.0.lock();
         let unknown = no_verdict();
         let named_now = state.has_had_tables.then(now);
@@ -75,7 +75,7 @@ impl TableStats {
     }
 
     /// The ids in `tally` are indexes into `tables`.
-    pub(crate) fn add_changes(&self, tally: &ChangeTally, tables: &[TableSchema]) {
+    pub(crate) fn add_changes(&self, tally: &ChangeTally, tables: &[SourceTable]) {
         let state = &mut *self.0.lock();
         for (id, changes) in tally.tables() {
             if let Some(observed) = tables.get(id.0 as usize).and_then(|table| state.tables.get_mut(&table.name)) {

@@ -17,10 +17,6 @@ pub type MinimalTables = HashSet<SchemaId>;
 
 /// A message from the stages of the source task to the sender. Messages are delivered in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly every value is an item, which a box would slow down"
-)]
 pub enum Outgoing {
     Item(Item),
     /// The prepared XA transactions, sent when they change. `None` if none are left.

@@ -19,7 +19,7 @@ use peer_replication::stream::{
     BinlogPosition, Chunk, CopyRow, Fingerprint, Item, Progress, TransactionId, TransactionSet, TxnPart,
 };
 use peer_replication::text::format_time;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -60,7 +60,7 @@ pub(crate) struct KafkaApplier<'a> {
     /// the tables may fix the problem before any row arrives.
     deferred_error: Option<KafkaError>,
     /// The table definitions received before a new job's `Item::Start`.
-    first_tables: Vec<TableSchema>,
+    first_tables: Vec<SourceTable>,
     group: OpenGroup,
     unfinished: Option<UnfinishedWork>,
     commit_began_at: Instant,

@@ -14,7 +14,7 @@ use peer_replication::job::{JobSpec, Risk};
 use peer_replication::redactable;
 use peer_replication::stream::{CopyPlan, CopyRow, Ddl, DdlKind, DdlResolution, DdlStep, Progress, ScopeChange, TransactionId};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableKind, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable, TableKind};
 use tokio::time::Instant;
 use tracing::info;
 
@@ -128,7 +128,7 @@ impl KafkaApplier<'_> {
             .with_topics(self.owner.ledger().clone(), |topic| written.contains_key(topic))
             .await?;
         self.confirm_topics(&mut ledger, &changes.progress, is_requested);
-        let has_left = |table: &&TableSchema| change.leaving.contains(&table.name) && !change.abandons(&table.name);
+        let has_left = |table: &&SourceTable| change.leaving.contains(&table.name) && !change.abandons(&table.name);
         ledger.make_dormant(&self.sink.records, self.owner.progress().tables.iter().filter(has_left));
         self.wake_dormant(&mut changes, &mut ledger);
         if self
@@ -142,7 +142,7 @@ impl KafkaApplier<'_> {
         }
         let planned = self.plan(changes, ledger).await?;
         let before = self.owner.progress();
-        let is_redefined = |table: &&TableSchema| {
+        let is_redefined = |table: &&SourceTable| {
             change.affects(&table.name)
                 && table_of(before, &table.name).is_none_or(|old| old.on_target().columns != table.on_target().columns)
         };
@@ -189,12 +189,7 @@ impl KafkaApplier<'_> {
         // A table that is gone shares no key with its successor. It is included only for the records about the statement.
         let mut accepted = self.job.spec.accept.clone();
         if tables.len() > remaining.len() {
-            let present = changes
-                .progress
-                .tables
-                .iter()
-                .map(|table| table.on_target().into_owned())
-                .collect_vec();
+            let present = changes.progress.tables.iter().map(|table| table.on_target()).collect_vec();
             let exact = Encoder::new(&self.sink.records, &present).and_then(|encoder| encoder.exact(&accepted));
             accepted.extend(exact.is_ok().then_some(Risk::SharedKeys));
         }
@@ -377,7 +372,7 @@ impl KafkaApplier<'_> {
         }
     }
 
-    fn topic_of(&self, table: &TableSchema) -> String {
+    fn topic_of(&self, table: &SourceTable) -> String {
         RowOwner::new(&self.sink.records, table).topic
     }
 
@@ -410,14 +405,14 @@ impl KafkaApplier<'_> {
             let recorded = self.owner.ledger().topics.get(topic).map(|topic| topic.id);
             recorded == self.publisher.identities().get(topic).map(|(id, _)| *id)
         };
-        let is_inherited = |table: &&TableSchema| !copied.contains(&table.name) && !is_known(&self.topic_of(table));
+        let is_inherited = |table: &&SourceTable| !copied.contains(&table.name) && !is_known(&self.topic_of(table));
         let tables = first.tables.iter().filter(is_inherited).collect_vec();
         require_continuity(client, &self.job.spec, self.sink, &tables, FormatError::diagnostic_at_start).await
     }
 
     /// Fails if the job has lost the record of its encoding, and its definition leaves open how these tables were written.
-    fn require_known_encoding(&self, tables: &[TableSchema], ledger: &Ledger) -> Result<(), KafkaError> {
-        let is_open = |table: &&TableSchema| {
+    fn require_known_encoding(&self, tables: &[SourceTable], ledger: &Ledger) -> Result<(), KafkaError> {
+        let is_open = |table: &&SourceTable| {
             ledger.topic(&self.topic_of(table)).has_foreign_records
                 && has_open_encoding(&self.job.spec, &self.sink.records, table)
         };
@@ -435,7 +430,7 @@ impl KafkaApplier<'_> {
 
     async fn open_publisher(
         &mut self,
-        tables: &[TableSchema],
+        tables: &[SourceTable],
         written: &WrittenTopics,
         accepted: &[Risk],
     ) -> Result<(), KafkaError> {
@@ -511,7 +506,7 @@ impl KafkaApplier<'_> {
     }
 
     /// Commits progress that adds or redefines tables, together with the records that describe those and all that are copied.
-    async fn begin_tables(&mut self, planned: EventPlan, is_redefined: impl Fn(&TableSchema) -> bool) -> Result<(), KafkaError> {
+    async fn begin_tables(&mut self, planned: EventPlan, is_redefined: impl Fn(&SourceTable) -> bool) -> Result<(), KafkaError> {
         let redefined = (0..).zip(&planned.progress.tables).filter(|(_, table)| is_redefined(table));
         let copied = planned
             .treated

@@ -4,16 +4,16 @@
 
 use peer_schema::definition::literal::{Literal, integer};
 use peer_schema::definition::{ColumnDefault, ColumnDefinition, DataType, Sign};
-use peer_schema::table::{Column, TableSchema};
+use peer_schema::table::{Column, TargetTable};
 
 /// Returns the table's default character set; `None` if its definition is unknown.
-pub(crate) fn default_charset(table: &TableSchema) -> Option<&str> {
+pub(crate) fn default_charset(table: &TargetTable) -> Option<&str> {
     let definition = &table.definition;
     (!definition.columns.is_empty()).then(|| definition.collation.charset())
 }
 
 /// Returns each column of the table with its declaration.
-pub(crate) fn declared_columns(table: &TableSchema) -> impl Iterator<Item = (&Column, ColumnDeclaration)> {
+pub(crate) fn declared_columns(table: &TargetTable) -> impl Iterator<Item = (&Column, ColumnDeclaration)> {
     table
         .columns
         .iter()

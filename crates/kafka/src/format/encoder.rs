@@ -10,7 +10,7 @@ use peer_replication::job::kafka::{RecordFormat, RecordSpec};
 use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::hash64;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable, TargetTable};
 
 use crate::format::bare_row::BareRow;
 use crate::format::canal::CanalEnvelope;
@@ -45,7 +45,7 @@ impl Encoder {
     ///
     /// # Errors
     /// Two topic names collide, an option names an unknown column, or a column's values cannot be written without loss.
-    pub fn new(spec: &RecordSpec, tables: &[TableSchema]) -> Result<Self, FormatError> {
+    pub fn new(spec: &RecordSpec, tables: &[TargetTable]) -> Result<Self, FormatError> {
         let mut topics = TopicList::default();
         let prepare = |(at, table)| RecordTable::new(at, table, spec, &mut topics);
         let tables: Vec<_> = tables.iter().enumerate().map(prepare).collect::<Result<_, _>>()?;
@@ -93,8 +93,8 @@ impl Encoder {
     ///
     /// # Errors
     /// The format refuses the table.
-    pub(crate) fn form_of(spec: &RecordSpec, table: &TableSchema) -> Result<TableForm, FormatError> {
-        Ok(Self::new(spec, &[table.on_target().into_owned()])?.form())
+    pub(crate) fn form_of(spec: &RecordSpec, table: &SourceTable) -> Result<TableForm, FormatError> {
+        Ok(Self::new(spec, &[table.on_target()])?.form())
     }
 
     fn form(&self) -> TableForm {
@@ -131,7 +131,7 @@ impl Encoder {
     /// The format refuses a table.
     pub(crate) fn placements(
         spec: &RecordSpec,
-        tables: &[TableSchema],
+        tables: &[TargetTable],
     ) -> Result<BTreeMap<String, Vec<RowPlacement>>, FormatError> {
         let mut spec = spec.clone();
         spec.debezium.null_as_default = false;

@@ -6,7 +6,7 @@ use peer_replication::stream::DdlKind;
 use peer_schema::fixtures::{column_kind, table_of};
 use peer_schema::row::RowLayout;
 use peer_schema::row::image::PartialRow;
-use peer_schema::table::{ColumnKind, Storage};
+use peer_schema::table::{ColumnKind, Storage, TableSchema, TargetTable};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use strum::VariantArray;
@@ -19,15 +19,15 @@ use crate::format::stored::{self, RecordContent};
 const ID: SchemaId = SchemaId(0);
 
 /// Returns `s.t` with the key `c0` and the text `c1`. It has no definition.
-fn table() -> TableSchema {
-    table_of(vec![ColumnKind::TINYINT_UNSIGNED, ColumnKind::Text { length_bytes: 3 }], 1)
+fn table() -> TargetTable {
+    table_of(vec![ColumnKind::TINYINT_UNSIGNED, ColumnKind::Text { length_bytes: 3 }], 1).into()
 }
 
-fn named(name: &str) -> TableSchema {
-    TableSchema {
+fn named(name: &str) -> TargetTable {
+    TargetTable::from(TableSchema {
         name: TableName::new("s", name),
-        ..table()
-    }
+        ..TableSchema::clone(&table())
+    })
 }
 
 fn row((id, text): (u8, &str)) -> Row {
@@ -93,7 +93,7 @@ fn values_at(records: &[Record], pointer: &str) -> Value {
     records.iter().map(member).collect()
 }
 
-fn refusal(spec: &RecordSpec, tables: &[TableSchema]) -> String {
+fn refusal(spec: &RecordSpec, tables: &[TargetTable]) -> String {
     Encoder::new(spec, tables).unwrap_err().to_string()
 }
 
@@ -281,7 +281,7 @@ fn partial_image_is_refused() {
 #[test]
 fn accidental_topic_collision_is_rejected() {
     let mut spec = RecordSpec::new("p");
-    let topics = |spec: &RecordSpec, tables: &[TableSchema]| {
+    let topics = |spec: &RecordSpec, tables: &[TargetTable]| {
         let encoder = Encoder::new(spec, tables).unwrap();
         json!(
             encoder
@@ -296,7 +296,10 @@ fn accidental_topic_collision_is_rejected() {
     assert!(refusal(&spec, &["a.b", "a_b"].map(named)).contains("topic `p.s.a_b`"));
     assert!(refusal(&spec, &[named(&"x".repeat(246))]).contains("1 to 249"));
     spec.topic = TopicTemplate::parse("{schema}").unwrap();
-    let keyless = TableSchema { key: None, ..named("u") };
+    let keyless = TargetTable::from(TableSchema {
+        key: None,
+        ..TableSchema::clone(&named("u"))
+    });
     assert_eq!(topics(&spec, &[table(), keyless]), json!([["s", true], ["p", false]]));
     spec.topic = TopicTemplate::parse("{prefix}").unwrap();
     assert!(refusal(&spec, &[table()]).contains("the schema changes"));
@@ -307,7 +310,9 @@ fn unsupported_columns_are_rejected_up_front() {
     let mut spec = RecordSpec::new("p");
     let mut odd = table();
     (spec.debezium.time, spec.debezium.names) = (Some(TimeMode::Connect), NameAdjustment::Avro);
-    assert!(refusal(&spec, &[table_of(vec![ColumnKind::Time { fsp: 0 }], 0)]).contains("outside the range of 0 to 24 hours"));
+    assert!(
+        refusal(&spec, &[table_of(vec![ColumnKind::Time { fsp: 0 }], 0).into()]).contains("outside the range of 0 to 24 hours")
+    );
     (odd.columns[0].name, odd.columns[1].name) = ("a-b".into(), "a b".into());
     assert!(refusal(&spec, &[odd.clone()]).contains("Avro name `a_b`"));
     odd.columns[1].charset = Some("swe7".into());
@@ -374,7 +379,7 @@ fn value_that_the_encoding_cannot_hold_is_refused() {
     ];
     for (kind, raw, expected) in cases {
         let loss = |has_schemas: bool, key_columns: usize, accepted: &[Risk]| {
-            let table = table_of(vec![kind.clone()], key_columns);
+            let table = TargetTable::from(table_of(vec![kind.clone()], key_columns));
             let mut spec = RecordSpec::new("p");
             spec.debezium.schemas = has_schemas;
             spec.debezium.decimal = has_schemas.then_some(DecimalMode::Double);
@@ -407,7 +412,7 @@ proptest! {
         if let Storage::Fixed(bytes) = kind.storage() {
             raw.truncate(bytes.into());
         }
-        let mut table = table_of(vec![kind], 1);
+        let mut table = TargetTable::from(table_of(vec![kind], 1));
         let sql = format!("CREATE TABLE `t` (`{name}` varchar(9) DEFAULT '{name}') COMMENT='{name}'");
         table.definition = peer_schema::definition::TableDefinition::parse(&sql, "s").unwrap_or_default().into();
         (table.name.table, table.columns[0].name) = (name.clone(), name);
@@ -488,8 +493,12 @@ fn placement_notices_tombstones_other_formats_and_keys_of_a_keyless_table() {
         let placements = &Encoder::placements(&spec(format), &[table]).unwrap()["p.s.t"];
         check_record(format, placements, Some(key.as_bytes()), value.map(str::as_bytes), |_| true)
     };
-    let other_keys = Err(FormatError::InheritedKeys { table: table().name });
-    let other_format = Err(FormatError::InheritedFormat { table: table().name });
+    let other_keys = Err(FormatError::InheritedKeys {
+        table: table().name.clone(),
+    });
+    let other_format = Err(FormatError::InheritedFormat {
+        table: table().name.clone(),
+    });
     let insert = r#"{"op":"c","after":{"c0":1},"source":{"db":"s","table":"t"}}"#;
     assert_eq!(check(table(), r#"{"c0":1}"#, None), Ok(()));
     assert_eq!(
@@ -503,7 +512,14 @@ fn placement_notices_tombstones_other_formats_and_keys_of_a_keyless_table() {
     );
     assert_eq!(check(table(), r#"{"c0":1}"#, Some(insert)), Ok(()));
     assert_eq!(
-        check(TableSchema { key: None, ..table() }, r#"{"c0":1}"#, Some(insert)),
+        check(
+            TargetTable::from(TableSchema {
+                key: None,
+                ..TableSchema::clone(&table())
+            }),
+            r#"{"c0":1}"#,
+            Some(insert)
+        ),
         other_keys
     );
 }
@@ -524,7 +540,9 @@ fn placement_checks_records_of_other_tables_only_in_a_topic_that_is_named_after_
 
 #[test]
 fn placement_refuses_every_other_format() {
-    let other_format = Err(FormatError::InheritedFormat { table: table().name });
+    let other_format = Err(FormatError::InheritedFormat {
+        table: table().name.clone(),
+    });
     for job in RecordFormat::VARIANTS {
         for writer in RecordFormat::VARIANTS.iter().filter(|writer| *writer != job) {
             assert_eq!(take_over(&spec(*writer), &spec(*job)), other_format);

@@ -8,7 +8,7 @@ use peer_replication::job::kafka::MaxwellSpec;
 use peer_replication::stream::DdlKind;
 use peer_schema::row::ValueError;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, TargetTable};
 
 use crate::format::column::{Datum, RecordColumn, vector_elements};
 use crate::format::declaration::{ColumnDeclaration, declared_columns, default_charset};
@@ -206,7 +206,7 @@ fn marker(table: &RecordTable, kind: &str, source: &RecordSource<'_>) -> Record 
     table_record(table, value)
 }
 
-fn definition(table: &TableSchema) -> JsonWriter {
+fn definition(table: &TargetTable) -> JsonWriter {
     JsonWriter::object(|json| {
         write_table(&table.name, json);
         json.member("charset", default_charset(table));

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use peer_replication::stream::{BinlogPosition, Ddl, DdlKind, LogAuthor, TransactionId, TxnPart};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::TargetTable;
 
 /// The headers of a record, as names and values.
 pub type RecordHeaders = Vec<(&'static str, Bytes)>;
@@ -158,12 +158,12 @@ pub struct SchemaEvent<'a> {
     pub database: &'a str,
     pub kind: DdlKind,
     /// Each affected table's definition before and after the statement; `None` if the table does not exist at that point.
-    pub tables: &'a [(Option<&'a TableSchema>, Option<&'a TableSchema>)],
+    pub tables: &'a [(Option<&'a TargetTable>, Option<&'a TargetTable>)],
 }
 
 impl<'a> SchemaEvent<'a> {
     /// Returns each affected table's most recent name, with its definitions before and after the statement.
-    pub(crate) fn named_tables(&self) -> impl Iterator<Item = (&'a TableName, Option<&'a TableSchema>, Option<&'a TableSchema>)> {
+    pub(crate) fn named_tables(&self) -> impl Iterator<Item = (&'a TableName, Option<&'a TargetTable>, Option<&'a TargetTable>)> {
         self.tables
             .iter()
             .filter_map(|&(before, after)| Some((&after.or(before)?.name, before, after)))

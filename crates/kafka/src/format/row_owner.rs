@@ -2,7 +2,7 @@
 
 use peer_replication::job::kafka::{RecordFormat, RecordSpec};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{ColumnRole, TableSchema};
+use peer_schema::table::{ColumnRole, SourceTable};
 use serde::{Deserialize, Serialize};
 
 use crate::format::debezium::table::adjusted;
@@ -20,7 +20,7 @@ pub(crate) struct RowOwner {
 }
 
 impl RowOwner {
-    pub(crate) fn new(spec: &RecordSpec, table: &TableSchema) -> Self {
+    pub(crate) fn new(spec: &RecordSpec, table: &SourceTable) -> Self {
         let field = |name: &str| match spec.format {
             RecordFormat::DebeziumJson => adjusted(name, &spec.debezium),
             RecordFormat::CanalJson | RecordFormat::MaxwellJson => name.to_owned(),

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use peer_replication::job::kafka::{ColumnLists, Partitioning, RecordSpec};
 use peer_schema::row::{Row, RowLayout};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{ColumnRole, TableSchema};
+use peer_schema::table::{ColumnRole, TargetTable};
 
 use crate::format::column::RecordColumn;
 use crate::format::declaration::declared_columns;
@@ -28,7 +28,7 @@ pub(crate) enum PartitionRule {
 #[derive(Debug)]
 pub(crate) struct RecordTable {
     index: usize,
-    schema: TableSchema,
+    schema: TargetTable,
     full_name: String,
     layout: RowLayout,
     columns: Vec<RecordColumn>,
@@ -41,7 +41,7 @@ impl RecordTable {
     /// Builds the table that has position `index` among the encoder's tables, and registers its topic.
     pub(crate) fn new(
         index: usize,
-        schema: &TableSchema,
+        schema: &TargetTable,
         spec: &RecordSpec,
         topics: &mut TopicList,
     ) -> Result<Self, FormatError> {
@@ -80,7 +80,7 @@ impl RecordTable {
         self.index
     }
 
-    pub(crate) fn schema(&self) -> &TableSchema {
+    pub(crate) fn schema(&self) -> &TargetTable {
         &self.schema
     }
 
@@ -188,13 +188,13 @@ impl RecordTable {
 }
 
 /// Returns the column names of the table's MySQL key.
-pub(crate) fn own_key_names(table: &TableSchema) -> impl Iterator<Item = &str> {
+pub(crate) fn own_key_names(table: &TargetTable) -> impl Iterator<Item = &str> {
     own_key(table).into_iter().map(|at| table.columns[at].name.as_str())
 }
 
 /// Returns the ordinals of the table's MySQL key. Without a primary key, this is the first suitable unique key in the definition,
 /// as in Debezium. It may differ from the key that `peer` uses for the copy.
-fn own_key(table: &TableSchema) -> Vec<usize> {
+fn own_key(table: &TargetTable) -> Vec<usize> {
     match &table.key {
         None => Vec::new(),
         Some(key) if key.index == "PRIMARY" => key.columns.clone(),
@@ -203,7 +203,7 @@ fn own_key(table: &TableSchema) -> Vec<usize> {
 }
 
 /// Returns the ordinals of each unique key on whole NOT NULL columns.
-fn unique_keys(table: &TableSchema) -> impl Iterator<Item = Vec<usize>> {
+fn unique_keys(table: &TargetTable) -> impl Iterator<Item = Vec<usize>> {
     let ordinal = |name: &str| {
         table
             .columns
@@ -219,7 +219,7 @@ fn full_name(name: &TableName) -> String {
 }
 
 /// Returns the ordinals of the columns that an option lists; `None` if the option has no entry for the table.
-fn selected_columns(table: &TableSchema, lists: &ColumnLists, option: &'static str) -> Result<Option<Vec<usize>>, FormatError> {
+fn selected_columns(table: &TargetTable, lists: &ColumnLists, option: &'static str) -> Result<Option<Vec<usize>>, FormatError> {
     let ordinal = |name: &String| {
         let mut columns = table.columns.iter();
         let found = columns.position(|column| column.name.to_lowercase() == name.to_lowercase());

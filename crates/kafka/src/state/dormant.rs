@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use peer_replication::job::kafka::RecordSpec;
 use peer_replication::stream::Progress;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::format::row_owner::RowOwner;
 use crate::state::ledger::{DormantTable, Ledger, RemovedTable};
@@ -18,7 +18,7 @@ impl Ledger {
     }
 
     /// Takes the ledger over from a purged job with the tables `former`, for a new job that begins at `first`.
-    pub(crate) fn succeed(&mut self, former: &[TableSchema], records: RecordSpec, first: &Progress) {
+    pub(crate) fn succeed(&mut self, former: &[SourceTable], records: RecordSpec, first: &Progress) {
         let recorded = self.encoding.replace(records.clone()).unwrap_or(records);
         self.make_dormant(&recorded, former);
         let removed = self.removed.drain(..);
@@ -39,7 +39,7 @@ impl Ledger {
     }
 
     /// Remembers tables that were published with the options `records`, and no longer are.
-    pub(crate) fn make_dormant<'a>(&mut self, records: &RecordSpec, tables: impl IntoIterator<Item = &'a TableSchema>) {
+    pub(crate) fn make_dormant<'a>(&mut self, records: &RecordSpec, tables: impl IntoIterator<Item = &'a SourceTable>) {
         self.dormant.extend(tables.into_iter().map(|table| DormantTable {
             source: Some(table.name.clone()),
             rows: RemovedTable::new(records, table),
@@ -51,7 +51,7 @@ impl Ledger {
     pub(crate) fn wake_dormant(
         &mut self,
         records: &RecordSpec,
-        tables: &[TableSchema],
+        tables: &[SourceTable],
         is_selected: impl Fn(&TableName) -> bool,
     ) -> Vec<RemovedTable> {
         let owners: Vec<RowOwner> = tables.iter().map(|table| RowOwner::new(records, table)).collect();
@@ -84,7 +84,7 @@ mod tests {
         const OLD: &str = "00000000-0000-0000-0000-000000000001";
         const NEW: &str = "00000000-0000-0000-0000-000000000002";
         let is_foreign = |source: &str, origin: &str, skips_deletes| {
-            let mut rows = RemovedTable::new(&RecordSpec::new("p"), &table_with_key());
+            let mut rows = RemovedTable::new(&RecordSpec::new("p"), &table_with_key().into());
             rows.rule.skips_deletes = skips_deletes;
             let mut ledger = Ledger {
                 topics: [("p.s.t".to_owned(), TopicState::default())].into(),

@@ -142,7 +142,7 @@ mod tests {
     use peer_replication::job::kafka::RecordSpec;
     use peer_replication::stream::{CopyRow, RowEffect};
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::{ColumnKind, TableSchema};
+    use peer_schema::table::{ColumnKind, SourceTable, TableSchema};
     use serde_json::json;
 
     use super::*;
@@ -162,18 +162,18 @@ mod tests {
     }
 
     /// Returns a table whose key consists of its first `key_columns` columns.
-    fn table(name: &str, key_columns: usize) -> TableSchema {
-        TableSchema {
+    fn table(name: &str, key_columns: usize) -> SourceTable {
+        SourceTable::from(TableSchema {
             name: TableName::new("s", name),
             ..table_of(vec![ColumnKind::TINYINT_UNSIGNED; 2], key_columns)
-        }
+        })
     }
 
     /// Plans the start of a job with `tables` that selects everything but `s.unselected`. Its purged predecessor has published
     /// `former` with the options `recorded`.
     fn start(
-        tables: &[TableSchema],
-        former: &[TableSchema],
+        tables: &[SourceTable],
+        former: &[SourceTable],
         recorded: &RecordSpec,
         has_copy: bool,
     ) -> Result<EventPlan, Diagnostic> {

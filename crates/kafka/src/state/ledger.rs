@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::kafka::{KafkaSink, RecordSpec, ValueModes};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{RowKind, TableSchema};
+use peer_schema::table::{RowKind, SourceTable};
 use serde::{Deserialize, Serialize};
 
 use crate::format::encoder::Encoder;
@@ -59,7 +59,7 @@ pub(crate) struct RemovedTable {
 
 impl RemovedTable {
     /// `records` are the options with which the table was published.
-    pub(crate) fn new(records: &RecordSpec, table: &TableSchema) -> Self {
+    pub(crate) fn new(records: &RecordSpec, table: &SourceTable) -> Self {
         let unknown_key = |_| table.key.as_ref().map(|_| String::new());
         Self {
             owner: RowOwner::new(records, table),
@@ -89,7 +89,7 @@ pub(crate) struct RuleFacts {
 }
 
 impl RuleFacts {
-    pub(crate) fn of(table: &TableSchema) -> Self {
+    pub(crate) fn of(table: &SourceTable) -> Self {
         table.map.as_ref().map_or_else(Self::default, |map| Self {
             is_merged: map.merge,
             has_filter: map.filter.is_some(),
@@ -315,7 +315,7 @@ mod tests {
         let stays_foreign = |filtered: &[&str]| {
             let mut ledger = Ledger::default();
             ledger.topics.entry("p.s.t".into()).or_default().has_foreign_records = true;
-            let removed = RemovedTable::new(&RecordSpec::new("p"), &table_with_key());
+            let removed = RemovedTable::new(&RecordSpec::new("p"), &table_with_key().into());
             ledger.confirm_removals(&mut [removed], filtered.iter().map(ToString::to_string).collect());
             ledger.topic("p.s.t").has_foreign_records
         };

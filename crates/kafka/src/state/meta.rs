@@ -12,7 +12,7 @@ use peer_replication::stream::{
     BinlogPosition, Catalog, CopyRow, Fingerprint, Position, Progress, TransactionId, TransactionSet,
 };
 use peer_schema::sql::name::{TableName, quoted};
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use peer_upgrade::Unreadable;
 use peer_upgrade::meta_topic::upgrade_record;
 use serde::de::DeserializeOwned;
@@ -184,7 +184,7 @@ impl MetaContent {
     }
 
     /// Returns all table definitions. Until a new job has begun, these are its purged predecessor's.
-    pub(crate) fn stored_tables(&self) -> Result<Vec<TableSchema>, CorruptMeta> {
+    pub(crate) fn stored_tables(&self) -> Result<Vec<SourceTable>, CorruptMeta> {
         self.values(TABLE_PREFIX)
     }
 
@@ -322,13 +322,16 @@ mod tests {
     use crate::format::row_owner::RowOwner;
     use crate::state::fence::tests::first;
     use crate::state::ledger::{RemovedTable, RuleFacts};
+    use peer_schema::table::TableSchema;
 
     fn written() -> (MetaContent, Progress) {
         let names = [TableName::new("a.b", "c"), TableName::new("a", "b.c")];
         let progress = Progress {
             seq: Seq(7),
             copy: vec![CopyRow::started(names[1].clone(), Some(3))],
-            tables: names.map(|name| TableSchema::new(name, Vec::new(), 0)).to_vec(),
+            tables: names
+                .map(|name| SourceTable::from(TableSchema::new(name, Vec::new(), 0)))
+                .to_vec(),
             ..Progress::default()
         };
         let mut content = MetaContent::default();

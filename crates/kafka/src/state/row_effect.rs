@@ -7,14 +7,14 @@ use peer_replication::ddl::mask_guard::changed_mask;
 use peer_replication::stream::{Ddl, RowEffect};
 use peer_schema::definition::{ColumnDefault, ColumnDefinition, DataType, TableChange, sql_mode};
 use peer_schema::table::compatibility::can_store;
-use peer_schema::table::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, SourceTable};
 
 use crate::format::form::{ColumnForm, TableForm};
 use crate::state::schedule::ChangeCause;
 
 /// Returns what an `ALTER TABLE` may have done to the source's published values; `None` if it is known to have changed none.
 /// `key` has the names of the record key's columns on the target.
-pub(super) fn of_alteration(old: &TableSchema, new: &TableSchema, ddl: &Ddl, key: &[String]) -> Option<(ChangeCause, RowEffect)> {
+pub(super) fn of_alteration(old: &SourceTable, new: &SourceTable, ddl: &Ddl, key: &[String]) -> Option<(ChangeCause, RowEffect)> {
     let intent = &ddl.intent;
     let change = TableChange {
         before: &old.definition,
@@ -56,7 +56,7 @@ pub(super) fn of_alteration(old: &TableSchema, new: &TableSchema, ddl: &Ddl, key
 }
 
 /// Like `of_alteration`, for a statement that may have changed any row.
-pub(super) fn of_rewrite(old: &TableSchema, new: &TableSchema, key: &[String]) -> (ChangeCause, RowEffect) {
+pub(super) fn of_rewrite(old: &SourceTable, new: &SourceTable, key: &[String]) -> (ChangeCause, RowEffect) {
     let is_converted_key = |column: &ColumnDefinition| {
         published_name(new, &column.name).is_some_and(|name| key.iter().any(|own| own == name))
             && old
@@ -76,7 +76,7 @@ pub(super) fn of_rewrite(old: &TableSchema, new: &TableSchema, key: &[String]) -
 }
 
 /// Returns the name that a source column has on the target; `None` if the job omits it.
-fn published_name<'a>(table: &'a TableSchema, column: &'a str) -> Option<&'a str> {
+fn published_name<'a>(table: &'a SourceTable, column: &'a str) -> Option<&'a str> {
     match table.map.as_ref().map_or(&[][..], |map| &map.columns) {
         [] => Some(column),
         mapped => Some(&mapped.iter().find(|own| table.columns[own.at].name == column)?.name),

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 
 #[derive(Debug, Default)]
 pub(crate) struct ChangeCounts(BTreeMap<SchemaId, Count>);
@@ -20,7 +20,7 @@ struct Count {
 impl ChangeCounts {
     /// Returns the initial counts for a transaction. `committed` is the number of changes per table that were committed
     /// before the stream restarted.
-    pub(crate) fn resuming(committed: &[(TableName, u64)], tables: &[TableSchema]) -> Self {
+    pub(crate) fn resuming(committed: &[(TableName, u64)], tables: &[SourceTable]) -> Self {
         let count = |(name, changes): &(TableName, u64)| {
             let (id, _) = (0..).zip(tables).find(|(_, table)| table.name == *name)?;
             Some((
@@ -46,7 +46,7 @@ impl ChangeCounts {
     }
 
     /// Returns how many of each table's changes have been written, including those written before the stream restarted.
-    pub(crate) fn written(&self, tables: &[TableSchema]) -> Vec<(TableName, u64)> {
+    pub(crate) fn written(&self, tables: &[SourceTable]) -> Vec<(TableName, u64)> {
         let named = |(id, count): (&SchemaId, &Count)| {
             Some((
                 tables.get(id.0 as usize)?.name.clone(),
@@ -60,10 +60,11 @@ impl ChangeCounts {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use peer_schema::table::TableSchema;
 
     #[test]
     fn resumed_transaction_skips_committed_changes() {
-        let tables = ["a", "b"].map(|name| TableSchema::new(TableName::new("s", name), Vec::new(), 0));
+        let tables = ["a", "b"].map(|name| SourceTable::from(TableSchema::new(TableName::new("s", name), Vec::new(), 0)));
         let committed = [(TableName::new("s", "gone"), 5), (tables[1].name.clone(), 2)];
         let mut counts = ChangeCounts::resuming(&committed, &tables);
         assert!(!counts.is_next_new(SchemaId(1)));

@@ -4,7 +4,7 @@ use itertools::Itertools;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::kafka::KafkaSink;
 use peer_replication::stream::Progress;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::state::ledger::Ledger;
 
@@ -12,7 +12,7 @@ const NAMED_MAX: usize = 20;
 
 /// Returns why the job is not up to date; `None` if no table is stale.
 pub(crate) fn stale_tables(sink: &KafkaSink, progress: &Progress, ledger: &Ledger) -> Option<Diagnostic> {
-    let topic_of = |table: &TableSchema| sink.records.topic.render(&sink.records.topic_prefix, table.target_name());
+    let topic_of = |table: &SourceTable| sink.records.topic.render(&sink.records.topic_prefix, table.target_name());
     let unchecked = progress.tables.iter().filter(|table| ledger.is_unchecked(&topic_of(table)));
     let unchecked = unchecked.map(|table| &table.name).collect_vec();
     let given_up = progress.copy.iter().filter(|row| row.reconciliation.is_stale);
@@ -70,7 +70,7 @@ mod tests {
             };
             ledger.topics.entry("p.s.t".into()).or_default().is_unchecked = is_unchecked;
             let progress = Progress {
-                tables: vec![table_with_key()],
+                tables: vec![table_with_key().into()],
                 ..Progress::default()
             };
             stale_tables(&sink, &progress, &ledger).is_some()

@@ -14,7 +14,7 @@ use peer_replication::stream::{
     CopyRow, Ddl, DdlStep, ExistingRowsAction, Progress, Replacement, RowEffect, ScopeChange, key_differs,
 };
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::{SourceTable, TargetTable};
 
 use crate::format::encoder::Encoder;
 use crate::format::error::FormatError;
@@ -96,7 +96,7 @@ impl Before<'_> {
             .iter()
             .filter_map(|each| Some((each, table_of(&progress, &each.to)?)))
             .collect();
-        let is_gone = |old: &&&TableSchema| !present.iter().any(|(_, new)| self.have_same_rows(old, new));
+        let is_gone = |old: &&&SourceTable| !present.iter().any(|(_, new)| self.have_same_rows(old, new));
         Ok(EventOutcome {
             changed: present
                 .iter()
@@ -150,10 +150,10 @@ impl Before<'_> {
     }
 
     /// Returns the changes for a new job with this progress. `former` are the definitions of a purged predecessor.
-    pub(crate) fn after_start(self, progress: Progress, former: &[TableSchema]) -> EventOutcome {
+    pub(crate) fn after_start(self, progress: Progress, former: &[SourceTable]) -> EventOutcome {
         let former: BTreeMap<_, _> = former.iter().map(|table| (&table.name, table)).collect();
         let copied: BTreeSet<_> = progress.copy.iter().map(|row| &row.table).collect();
-        let change = |table: &TableSchema| {
+        let change = |table: &SourceTable| {
             let cause = if copied.contains(&table.name) {
                 ChangeCause::Joined
             } else if self.earlier_rows(table).is_some_and(|rows| rows.key.is_some()) {
@@ -177,7 +177,7 @@ impl Before<'_> {
 
     /// Returns the changes for a job whose topics were written with the options `recorded`.
     pub(crate) fn after_encoding_change(self, recorded: &RecordSpec) -> EventOutcome {
-        let changed = |table: &TableSchema| {
+        let changed = |table: &SourceTable| {
             let new = self.form(table)?;
             let Ok(old) = Encoder::form_of(recorded, table) else {
                 let earlier = copy_of(self.progress, &table.name);
@@ -296,7 +296,7 @@ impl Before<'_> {
     }
 
     /// Returns how the table `new` differs from what its topic holds. `vacated` are the tables that have lost their names.
-    fn change_of(self, touched: &Touched, new: &TableSchema, vacated: &[&TableSchema]) -> Option<UnloggedChange> {
+    fn change_of(self, touched: &Touched, new: &SourceTable, vacated: &[&SourceTable]) -> Option<UnloggedChange> {
         let origin = touched.from.as_ref().and_then(|name| table_of(self.progress, name));
         let stayed = origin.filter(|old| self.have_same_rows(old, new));
         let replaced = vacated.iter().copied().find(|old| self.have_same_rows(old, new));
@@ -319,8 +319,8 @@ impl Before<'_> {
     /// `old` is the definition with which the table's records in the topic were written, if the job has it.
     fn change(
         self,
-        new: &TableSchema,
-        old: Option<&TableSchema>,
+        new: &SourceTable,
+        old: Option<&SourceTable>,
         earlier: Option<&CopyRow>,
         cause: ChangeCause,
         effect: RowEffect,
@@ -352,22 +352,22 @@ impl Before<'_> {
     }
 
     /// Returns the removed or dormant table whose rows the topic has under this table's name.
-    fn earlier_rows(&self, table: &TableSchema) -> Option<&RemovedTable> {
+    fn earlier_rows(&self, table: &SourceTable) -> Option<&RemovedTable> {
         self.ledger.earlier_rows(&RowOwner::new(self.records, table))
     }
 
-    fn have_same_rows(self, one: &TableSchema, other: &TableSchema) -> bool {
+    fn have_same_rows(self, one: &SourceTable, other: &SourceTable) -> bool {
         one.target_name() == other.target_name()
             && RowOwner::new(self.records, one).has_same_rows(&RowOwner::new(self.records, other))
     }
 
-    fn form(self, table: &TableSchema) -> Option<TableForm> {
+    fn form(self, table: &SourceTable) -> Option<TableForm> {
         Encoder::form_of(self.records, table).ok()
     }
 }
 
 /// Returns the fault if consumers would read a column's new values with its old scale or unit.
-fn changed_meaning(old: &TableForm, new: &TableForm, table: &TableSchema) -> Option<FormatError> {
+fn changed_meaning(old: &TableForm, new: &TableForm, table: &SourceTable) -> Option<FormatError> {
     old.columns.iter().find_map(|column| {
         Some(FormatError::ChangedMeaning {
             setting: column.misreading(new.column(&column.name)?)?,
@@ -378,7 +378,7 @@ fn changed_meaning(old: &TableForm, new: &TableForm, table: &TableSchema) -> Opt
 }
 
 /// Returns the definitions of each affected table before and after a schema change, in the form that consumers see.
-pub(crate) fn affected_tables(ddl: &Ddl, before: &Progress, after: &Progress) -> Vec<(Option<TableSchema>, Option<TableSchema>)> {
+pub(crate) fn affected_tables(ddl: &Ddl, before: &Progress, after: &Progress) -> Vec<(Option<TargetTable>, Option<TargetTable>)> {
     let is_renamed = ddl.steps.iter().any(|step| matches!(step, DdlStep::Rename { .. }));
     let names = ddl.steps.iter().flat_map(|step| match step {
         DdlStep::Rename { moved, .. } => moved.iter().map(|(from, to)| (from, to.as_ref())).collect(),
@@ -388,12 +388,12 @@ pub(crate) fn affected_tables(ddl: &Ddl, before: &Progress, after: &Progress) ->
         DdlStep::Repoint { .. } | DdlStep::Catalog(_) => Vec::new(),
         step => step.tables().into_iter().map(|table| (table, Some(table))).collect(),
     });
-    let shown = |progress, name| table_of(progress, name).map(|table| table.on_target().into_owned());
+    let shown = |progress, name| table_of(progress, name).map(|table| table.on_target());
     let tables = names.map(|(from, to)| (shown(before, from), to.and_then(|to| shown(after, to))));
     tables.filter(|(before, after)| before.is_some() || after.is_some()).collect()
 }
 
-pub(crate) fn table_of<'a>(progress: &'a Progress, name: &TableName) -> Option<&'a TableSchema> {
+pub(crate) fn table_of<'a>(progress: &'a Progress, name: &TableName) -> Option<&'a SourceTable> {
     progress.tables.iter().find(|table| table.name == *name)
 }
 

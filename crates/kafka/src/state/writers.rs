@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use itertools::Itertools;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::format::row_owner::RowOwner;
 use crate::state::ledger::{Ledger, RuleFacts, SurplusKeys};
@@ -17,7 +17,7 @@ pub(crate) struct TopicWriters<F> {
 }
 
 impl<F: Fn(&TableName) -> bool> TopicWriters<F> {
-    pub(crate) fn new(tables: &[TableSchema], is_written_by_other_job: F) -> Self {
+    pub(crate) fn new(tables: &[SourceTable], is_written_by_other_job: F) -> Self {
         Self {
             own: tables.iter().map(|table| table.target_name().clone()).counts(),
             is_written_by_other_job,
@@ -30,7 +30,7 @@ impl<F: Fn(&TableName) -> bool> TopicWriters<F> {
     }
 
     /// `table` is one of the job's tables.
-    pub(crate) fn surplus_keys(&self, ledger: &Ledger, owner: &RowOwner, table: &TableSchema) -> SurplusKeys {
+    pub(crate) fn surplus_keys(&self, ledger: &Ledger, owner: &RowOwner, table: &SourceTable) -> SurplusKeys {
         ledger.surplus_keys(owner, RuleFacts::of(table), self.has_other_writer(&owner.table, 1))
     }
 }

@@ -7,7 +7,7 @@ use peer_replication::job::database::Secret;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::scope::{MaskKeys, SecretLimits, SourcePolicy, TableLimits};
 use peer_replication::secret::{SecretPolicy, SecretUse};
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::connector::{Connector, Database};
 use crate::error::Error;
@@ -62,7 +62,7 @@ pub fn source_policy(connector: &Connector, spec: &JobSpec) -> Result<SourcePoli
 }
 
 /// Returns the keys of these tables' masks. Fails unless each key may be used for the schemas of its tables.
-pub(crate) fn mask_keys<'a>(source: &Database, tables: impl IntoIterator<Item = &'a TableSchema>) -> Result<MaskKeys, Error> {
+pub(crate) fn mask_keys<'a>(source: &Database, tables: impl IntoIterator<Item = &'a SourceTable>) -> Result<MaskKeys, Error> {
     let uses = (tables.into_iter()).flat_map(|table| table.transforms().secrets().map(|name| (name, table.name.schema.as_str())));
     let mut keys = MaskKeys::default();
     for (name, schemas) in uses.into_group_map() {
@@ -103,7 +103,7 @@ fn mask_key(source: &Database, name: &str) -> Result<KnownPassword, Error> {
 }
 
 /// Records in each table the keys with which this peer would hash its values.
-pub(crate) fn record_mask_keys(source: &Database, tables: &mut [TableSchema]) -> Result<(), Error> {
+pub(crate) fn record_mask_keys(source: &Database, tables: &mut [SourceTable]) -> Result<(), Error> {
     let keys = mask_keys(source, &*tables)?;
     for table in tables {
         table.mask_fingerprint = keys.fingerprint(table);

@@ -15,7 +15,7 @@ use peer_replication::text::wall_time::rfc3339;
 use peer_schema::quote;
 use peer_schema::row::image::PartialRow;
 use peer_schema::row::{Change, Row};
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -131,7 +131,7 @@ pub fn save_transactions<'a>(
         session.close().await;
         let mut writer = LogWriter {
             out,
-            tables: schemas.iter().cloned().map(GroupTable::new).collect(),
+            tables: schemas.iter().map(|table| GroupTable::new(table.on_target())).collect(),
             meta_schema: quote::identifier(spec.sink.meta_schema()),
             open: None,
             is_counted: false,
@@ -167,7 +167,7 @@ impl LogWriter<'_> {
         &mut self,
         database: &Database,
         spec: &JobSpec,
-        schemas: Vec<TableSchema>,
+        schemas: Vec<SourceTable>,
         (start, end): (TransactionSet, BinlogPosition),
     ) -> Result<std::io::Result<()>, Error> {
         let job = JobId::new(spec.name.clone(), Incarnation(0));
@@ -288,7 +288,7 @@ fn log_order(position: &BinlogPosition) -> (usize, &str, u64) {
 
 /// Restricts the failback job's tables to the columns that the old source has, so that its rows can be compared after the new primary
 /// has added one. A table that cannot be restricted stays as it is, and its comparison fails.
-pub async fn omit_new_columns(connector: &Connector, failback: &JobSpec, tables: &mut [TableSchema]) -> Result<(), Error> {
+pub async fn omit_new_columns(connector: &Connector, failback: &JobSpec, tables: &mut [SourceTable]) -> Result<(), Error> {
     let mut session = ServerSet::of_task(connector, failback, Task::Sink).connect().await?;
     let names: Vec<_> = tables.iter().map(|table| table.name.clone()).collect();
     let definitions = inspect::known_definitions(&mut session, &names).await?;

@@ -18,7 +18,7 @@ use peer_replication::ownership::FenceRow;
 use peer_schema::definition::TableDefinition;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::error::Error;
 use crate::meta::object_lock::ObjectLock;
@@ -125,7 +125,7 @@ async fn can_write(session: &mut Session, meta: &Meta, job: &JobId) -> Result<bo
 }
 
 impl Restoration<'_> {
-    async fn table(&mut self, table: &TableSchema, lacks_indexes: bool, is_excluded: bool) -> Result<(), Error> {
+    async fn table(&mut self, table: &SourceTable, lacks_indexes: bool, is_excluded: bool) -> Result<(), Error> {
         let name = table.target_name();
         let Some(actual) = inspect::definition(self.session, name).await? else {
             return Ok(());

@@ -14,7 +14,7 @@ use peer_replication::job::JobSpec;
 use peer_replication::scope::RowSubset;
 use peer_schema::quote::{self, NOT_A_VIEW};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use peer_upgrade::meta_schema::DEFINITION_TABLES;
 
 use crate::connector::Connector;
@@ -170,7 +170,7 @@ async fn writers_in_table(
         let text = session.first::<String>(sql).await?.unwrap_or_default();
         // If the definition cannot be parsed, for example because another version of `peer` wrote it, assume that the job writes
         // all rows.
-        let definition = serde_json::from_str::<TableSchema>(&text);
+        let definition = serde_json::from_str::<SourceTable>(&text);
         writers.push(OverlappingTable {
             job,
             source: format!("{source_schema}.{source_table}"),

@@ -18,7 +18,7 @@ use peer_replication::text::format_time;
 use peer_schema::definition::TableDefinition;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, TableAttributes, TableSchema};
+use peer_schema::table::{Column, SourceTable, TableAttributes};
 
 use crate::connector::credentials;
 use crate::error::Error;
@@ -46,7 +46,7 @@ pub(super) struct ReadableTables {
     /// Foreign key relations, as pairs of child table and parent table.
     parents: Vec<(TableName, TableName)>,
     /// The source definitions of the tables that have generated columns.
-    pub generated: Vec<TableSchema>,
+    pub generated: Vec<SourceTable>,
 }
 
 /// Reads the job's tables on the source, and adds a finding for each.
@@ -138,7 +138,7 @@ pub(super) async fn check(
 }
 
 /// Checks the job against the limits of its secret, and that the binary log can authenticate the columns that are hidden.
-async fn check_limits(session: &mut Session, spec: &JobSpec, tables: &[TableSchema]) -> Result<Vec<Diagnostic>, Error> {
+async fn check_limits(session: &mut Session, spec: &JobSpec, tables: &[SourceTable]) -> Result<Vec<Diagnostic>, Error> {
     let limits = credentials::secret_limits(session.connector(), spec)?;
     let mut faults: Vec<Diagnostic> = tables
         .iter()
@@ -170,7 +170,7 @@ async fn check_limits(session: &mut Session, spec: &JobSpec, tables: &[TableSche
 }
 
 /// A cascade would reach the rows that a skipped `TRUNCATE` has saved.
-fn cascade_into_archive(table: &TableSchema, spec: &JobSpec) -> Option<Diagnostic> {
+fn cascade_into_archive(table: &SourceTable, spec: &JobSpec) -> Option<Diagnostic> {
     let object = format!("table {} of the source", table.name);
     (table.has_unlogged_cascades() && spec.sink.as_mysql()?.skips_truncate()).then(|| {
         Check::new(ErrorCode::SourceTable, &object).fail(
@@ -182,7 +182,7 @@ fn cascade_into_archive(table: &TableSchema, spec: &JobSpec) -> Option<Diagnosti
 }
 
 /// Returns the warning that a table has no consistent reads; `None` for InnoDB.
-fn other_engine(table: &TableSchema) -> Option<Diagnostic> {
+fn other_engine(table: &SourceTable) -> Option<Diagnostic> {
     let engine = table.definition.engine.as_ref()?;
     let object = format!("table {} of the source", table.name);
     let check = Check::new(ErrorCode::SourceEngine, &object);
@@ -193,7 +193,7 @@ fn other_engine(table: &TableSchema) -> Option<Diagnostic> {
     ))
 }
 
-fn facts(table: &TableSchema, spec: &JobSpec, collation: Option<String>) -> TableFacts {
+fn facts(table: &SourceTable, spec: &JobSpec, collation: Option<String>) -> TableFacts {
     let on_target = table.on_target();
     TableFacts {
         source: table.name.clone(),
@@ -218,10 +218,10 @@ async fn check_table(
     session: &mut Session,
     spec: &JobSpec,
     name: &TableName,
-    known: Option<TableSchema>,
+    known: Option<SourceTable>,
     grants: &Grants,
     findings: &mut Vec<Diagnostic>,
-) -> Result<Option<TableSchema>, Error> {
+) -> Result<Option<SourceTable>, Error> {
     let object = format!("table {name} of the source");
     let check = Check::new(ErrorCode::SourceTable, &object);
     let right = grant("SELECT", &quote::table(name), grants);

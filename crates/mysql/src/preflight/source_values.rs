@@ -10,7 +10,7 @@ use peer_replication::check::finding::Check;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode, Side};
 use peer_schema::definition::Generated;
 use peer_schema::quote;
-use peer_schema::table::{Column, ColumnKind, TableSchema, is_computable};
+use peer_schema::table::{Column, ColumnKind, SourceTable, is_computable};
 
 use crate::error::Error;
 use crate::error::error_fix::{GENERATE_ON_TARGET, store_plainly};
@@ -24,7 +24,7 @@ const ROWS: usize = 500;
 const TIME_MAX_MS: u32 = 500;
 
 /// A finding for each generated column whose values a strict server would refuse.
-pub(super) async fn check(session: &mut Session, tables: &[TableSchema], is_streamed: bool) -> Result<Vec<Diagnostic>, Error> {
+pub(super) async fn check(session: &mut Session, tables: &[SourceTable], is_streamed: bool) -> Result<Vec<Diagnostic>, Error> {
     let mut findings = Vec::new();
     findings.extend(check_images(session, tables).await?);
     for table in tables {
@@ -62,7 +62,7 @@ pub(super) async fn check(session: &mut Session, tables: &[TableSchema], is_stre
 }
 
 /// Checks that a job can obtain the generated values that the target does not compute. `source` is the source server.
-pub(crate) fn check_generated_values(table: &TableSchema, source: Flavor) -> Option<Diagnostic> {
+pub(crate) fn check_generated_values(table: &SourceTable, source: Flavor) -> Option<Diagnostic> {
     let is_lacking =
         |(at, column): &(usize, &Column)| column.is_generated && table.is_plain(&column.name) && !is_computable(table, *at);
     let (_, column) = table
@@ -81,8 +81,8 @@ pub(crate) fn check_generated_values(table: &TableSchema, source: Flavor) -> Opt
 
 /// Checks that the source logs full row images if the job uses `plain_columns`. The value of such a generated column is taken
 /// from the row image, so the image must include it.
-async fn check_images(session: &mut Session, tables: &[TableSchema]) -> Result<Option<Diagnostic>, Error> {
-    let has_plain = |table: &&TableSchema| table.map.as_ref().is_some_and(|map| !map.plain_columns.is_empty());
+async fn check_images(session: &mut Session, tables: &[SourceTable]) -> Result<Option<Diagnostic>, Error> {
+    let has_plain = |table: &&SourceTable| table.map.as_ref().is_some_and(|map| !map.plain_columns.is_empty());
     let Some(table) = tables.iter().find(has_plain) else {
         return Ok(None);
     };
@@ -103,7 +103,7 @@ async fn check_images(session: &mut Session, tables: &[TableSchema]) -> Result<O
 
 /// Evaluates `value` for the sampled rows and returns the code of a warning; `None` if there is no warning or the query
 /// cannot run.
-async fn warning(session: &mut Session, table: &TableSchema, value: &str) -> Result<Option<u16>, Error> {
+async fn warning(session: &mut Session, table: &SourceTable, value: &str) -> Result<Option<u16>, Error> {
     let key = table.key.iter().flat_map(|key| &key.columns);
     let key: Vec<String> = key.map(|at| quote::identifier(&table.columns[*at].name)).collect();
     let mut orders = vec![String::new()];

@@ -14,7 +14,7 @@ use peer_schema::json::text::{self, OPAQUE_CODE, TYPE_CODES};
 use peer_schema::json::tree::JsonTree;
 use peer_schema::quote;
 use peer_schema::row::{Key, Row, RowError, RowLayout, decimal};
-use peer_schema::table::{Column, ColumnKind, RowKey, Storage, TableSchema};
+use peer_schema::table::{Column, ColumnKind, ReadTable, RowKey, Storage, TableSchema};
 use time::{Date, Month, OffsetDateTime};
 
 use crate::flavor::Flavor;
@@ -79,7 +79,7 @@ impl JsonShapes {
 }
 
 /// Returns `SELECT select_list rest`, but with only the value types at these paths, which are those of `JsonShapes::Known`.
-pub(crate) fn select_rows_at_paths(table: &TableSchema, flavor: Flavor, paths: &[ScalarPaths], rest: &str) -> String {
+pub(crate) fn select_rows_at_paths(table: &dyn ReadTable, flavor: Flavor, paths: &[ScalarPaths], rest: &str) -> String {
     let mut paths = paths.iter();
     let types = |document: &str| {
         let paths = paths.next().map_or(&[][..], ScalarPaths::as_slice);
@@ -95,12 +95,12 @@ pub(crate) fn select_rows_at_paths(table: &TableSchema, flavor: Flavor, paths: &
 
 /// Returns the SELECT list for the rows that `RowEncoder` expects: all columns, followed by the value types within each JSON
 /// column. The query must not give the table an alias. For many rows, `select_rows` is faster.
-pub(crate) fn select_list(table: &TableSchema, flavor: Flavor) -> String {
+pub(crate) fn select_list(table: &dyn ReadTable, flavor: Flavor) -> String {
     select_only(table, flavor, |at| !is_skipped(table, at))
 }
 
 /// Like `select_list`, but selects NULL for generated columns that are not needed to find or write the row on the target.
-pub(crate) fn select_written(table: &TableSchema, flavor: Flavor) -> String {
+pub(crate) fn select_written(table: &dyn ReadTable, flavor: Flavor) -> String {
     select_only(table, flavor, |at| {
         let column = &table.columns[at];
         let is_key = table.key.as_ref().is_some_and(|key| key.columns.contains(&at));
@@ -128,7 +128,7 @@ fn select_only(table: &TableSchema, flavor: Flavor, is_wanted: impl Fn(usize) ->
 }
 
 /// Returns `SELECT select_list rest`, where `rest` begins with FROM and has no LIMIT.
-pub(crate) fn select_rows(table: &TableSchema, flavor: Flavor, rest: &str) -> String {
+pub(crate) fn select_rows(table: &dyn ReadTable, flavor: Flavor, rest: &str) -> String {
     if flavor.has_json_table() || table.columns.iter().all(|column| column.kind != ColumnKind::Json) {
         return format!("SELECT {} {rest}", select_list(table, flavor));
     }
@@ -203,8 +203,8 @@ fn type_codes_by_index(array: &str) -> String {
 /// Returns whether to select NULL instead of a column. Generated columns that the job does not replicate are skipped, because
 /// computing a virtual column may fail for some row. Nothing is skipped in keyless and filtered tables, because their rows are
 /// compared with binlog rows.
-fn is_skipped(table: &TableSchema, at: usize) -> bool {
-    let (Some(map), Some(key)) = (&table.map, &table.key) else {
+fn is_skipped(table: &dyn ReadTable, at: usize) -> bool {
+    let (Some(map), Some(key)) = (table.mapping(), &table.key) else {
         return false;
     };
     let is_replicated = map.columns.is_empty() || map.columns.iter().any(|mapped| mapped.at == at);

@@ -9,7 +9,7 @@ use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::job::{JobSpec, Risk, StartPoint};
 use peer_schema::definition::{ForeignKey, ReferenceAction};
 use peer_schema::sql::name::{TableName, has_name, is_helper_table};
-use peer_schema::table::{Cascade, TableSchema};
+use peer_schema::table::{Cascade, SourceTable, TableSchema};
 
 use crate::error::Error;
 use crate::session::Session;
@@ -18,8 +18,8 @@ use crate::session::Session;
 /// source does not log them. The target can repeat a cascade only if it has all rows of both tables, and the foreign
 /// key's columns unchanged. `is_chosen` reports whether the job selects a table.
 pub(crate) fn unsupported<'a>(
-    children: impl IntoIterator<Item = &'a TableSchema>,
-    tables: &[TableSchema],
+    children: impl IntoIterator<Item = &'a SourceTable>,
+    tables: &[SourceTable],
     is_chosen: impl Fn(&TableName) -> bool,
 ) -> Vec<Error> {
     let mut errors = Vec::new();
@@ -34,9 +34,9 @@ pub(crate) fn unsupported<'a>(
 
 /// Why the target cannot repeat the cascade; `None` if it can.
 pub(crate) fn unsupported_reason(
-    child: &TableSchema,
+    child: &SourceTable,
     cascade: &Cascade,
-    tables: &[TableSchema],
+    tables: &[SourceTable],
     is_chosen: impl Fn(&TableName) -> bool,
 ) -> Option<String> {
     // An online schema change tool has renamed the parent table, and is about to point the foreign key at the new table.
@@ -45,7 +45,7 @@ pub(crate) fn unsupported_reason(
         return None;
     }
     // An index that also covers an omitted column does not exist on the target.
-    let has_referenced_columns = |parent: &TableSchema| {
+    let has_referenced_columns = |parent: &SourceTable| {
         let has_index = |table: &TableSchema| {
             let mut indexes = table.definition.indexes.iter();
             indexes.any(|index| index.serves(cascade.columns.iter().map(String::as_str)))
@@ -70,7 +70,7 @@ pub(crate) fn unsupported_reason(
 }
 
 /// Why a key of a table that is replicated with all its rows cannot be followed; `None` if it can.
-fn key_obstacle(child: &TableSchema, key: &ForeignKey) -> Option<String> {
+fn key_obstacle(child: &SourceTable, key: &ForeignKey) -> Option<String> {
     if let Some(column) = key.columns.iter().find(|name| !child.is_unchanged(name)) {
         return Some(format!("the job does not replicate column `{column}` unchanged"));
     }
@@ -106,7 +106,7 @@ pub(crate) fn in_backlog(error: Error) -> Error {
     })
 }
 
-fn refused(child: &TableSchema, cascade: &Cascade, why: &str) -> Error {
+fn refused(child: &SourceTable, cascade: &Cascade, why: &str) -> Error {
     Error::unsuitable(
         child.name.to_string(),
         format!(
@@ -121,7 +121,7 @@ fn refused(child: &TableSchema, cascade: &Cascade, why: &str) -> Error {
 
 /// Returns the fault of a table that receives cascades, in a job whose target cannot repeat them. It applies if the source does not
 /// log them.
-pub(crate) fn unpublished(table: &TableSchema, spec: &JobSpec) -> Option<Diagnostic> {
+pub(crate) fn unpublished(table: &SourceTable, spec: &JobSpec) -> Option<Diagnostic> {
     let is_affected =
         !spec.sink.replays_cascades() && !spec.source.endpoint.ignores_binlog && spec.source.start != StartPoint::SnapshotOnly;
     let key = table.definition.cascading_keys().next()?;

@@ -13,7 +13,7 @@ use peer_schema::filter::{date_time_fields, time_fields};
 use peer_schema::quote;
 use peer_schema::sql::Charset;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, SourceTable};
 
 use crate::error::Error;
 use crate::schema::canonical;
@@ -31,7 +31,7 @@ const FLOAT_DIGITS: usize = 6;
 /// The defaults are taken from the definition where possible, because selecting `DEFAULT()` from the table has three drawbacks.
 /// The query waits for concurrent DDL. It returns no value for a NOT NULL column of an empty table. As a prepared statement, it
 /// can crash MySQL 8.0.33.
-pub(crate) async fn read(session: &mut Session, table: &TableSchema) -> Result<BTreeMap<usize, String>, Error> {
+pub(crate) async fn read(session: &mut Session, table: &SourceTable) -> Result<BTreeMap<usize, String>, Error> {
     let mut values = literals(session, table).await?;
     for (at, column) in table.definition.columns.iter().enumerate() {
         let digits = column
@@ -46,13 +46,13 @@ pub(crate) async fn read(session: &mut Session, table: &TableSchema) -> Result<B
 }
 
 /// Like `read`, for a definition that comes from a statement. The table is not queried, because it may have changed since.
-pub(crate) async fn of_statement(session: &mut Session, table: &TableSchema) -> Result<BTreeMap<usize, String>, Error> {
+pub(crate) async fn of_statement(session: &mut Session, table: &SourceTable) -> Result<BTreeMap<usize, String>, Error> {
     Ok(encoded(&table.columns, &literals(session, table).await?))
 }
 
 /// Returns the literal defaults. Texts are converted to the character sets of their columns by the server, with a query that uses
 /// constants and reads no table.
-async fn literals(session: &mut Session, table: &TableSchema) -> Result<BTreeMap<usize, Value>, Error> {
+async fn literals(session: &mut Session, table: &SourceTable) -> Result<BTreeMap<usize, Value>, Error> {
     let mut values = BTreeMap::new();
     let mut places = Vec::new();
     let mut list = Vec::new();

@@ -13,7 +13,7 @@ use peer_replication::scope::is_tool_trigger;
 use peer_schema::definition::{TableDefinition, escape_non_utf8};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::error::Error;
 pub(crate) use crate::schema::base_table::TABLES_PER_BATCH;
@@ -37,7 +37,7 @@ const WITHOUT_OWN_ROWS: [&str; 4] = ["BLACKHOLE", "FEDERATED", "MRG_MYISAM", "PE
 ///
 /// # Errors
 /// `Unsuitable` names the first table that is missing, has no rows of its own, or has a column whose type or labels are unknown.
-pub async fn tables(session: &mut Session, names: &[TableName]) -> Result<Vec<TableSchema>, Error> {
+pub async fn tables(session: &mut Session, names: &[TableName]) -> Result<Vec<SourceTable>, Error> {
     session.execute(BEGIN_PRINTING).await?;
     let tables = read_tables(session, names).await;
     restore_session_settings(session, tables).await
@@ -118,7 +118,7 @@ pub(crate) async fn folds_names(session: &mut Session) -> Result<bool, Error> {
     Ok(session.first("SELECT @@lower_case_table_names <> 0").await?.unwrap_or(true))
 }
 
-async fn read_tables(session: &mut Session, names: &[TableName]) -> Result<Vec<TableSchema>, Error> {
+async fn read_tables(session: &mut Session, names: &[TableName]) -> Result<Vec<SourceTable>, Error> {
     let mut tables = Vec::with_capacity(names.len());
     for some in names.chunks(TABLES_PER_BATCH) {
         let catalogue = SchemaInfo::read(session, some).await?;
@@ -134,7 +134,7 @@ async fn read_tables(session: &mut Session, names: &[TableName]) -> Result<Vec<T
 ///
 /// # Errors
 /// The connection failed, or another transient error occurred.
-pub(crate) async fn readable(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, TableSchema>, Error> {
+pub(crate) async fn readable(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, SourceTable>, Error> {
     let mut readable = BTreeMap::new();
     for some in names.chunks(TABLES_PER_BATCH) {
         match tables(session, some).await {
@@ -243,7 +243,7 @@ impl SchemaInfo {
     }
 }
 
-async fn table(session: &mut Session, name: &TableName, catalogue: &SchemaInfo) -> Result<TableSchema, Error> {
+async fn table(session: &mut Session, name: &TableName, catalogue: &SchemaInfo) -> Result<SourceTable, Error> {
     check_engine(name, catalogue)?;
     if let Some((column, kind)) = catalogue.undecodable.get(name) {
         return Err(Error::unsuitable(
@@ -256,7 +256,7 @@ async fn table(session: &mut Session, name: &TableName, catalogue: &SchemaInfo) 
             ),
         ));
     }
-    let mut table = TableSchema::defined(name.clone(), read_definition(session, name).await?);
+    let mut table = SourceTable::defined(name.clone(), read_definition(session, name).await?);
     if session.flavor().has_usable_minimal_images() {
         table.defaults = Some(defaults::read(session, &table).await?);
     }

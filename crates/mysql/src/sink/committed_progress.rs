@@ -11,7 +11,7 @@ use peer_replication::stream::{
     BinlogPosition, Chunk, CopyRow, Fingerprint, Origin, Position, Progress, ProgressEdit, TransactionId, TransactionSet,
 };
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable, TargetTable};
 
 use crate::error::Error;
 use crate::sink::owner::Owner;
@@ -176,17 +176,17 @@ impl CommittedProgress {
         at.ok_or_else(|| Error::bad_row(name, "expected a copy row, found none"))
     }
 
-    pub(crate) fn table(&self, id: SchemaId) -> Result<&TableSchema, Error> {
+    pub(crate) fn table(&self, id: SchemaId) -> Result<&SourceTable, Error> {
         self.progress.tables.get(id.0 as usize).ok_or_else(|| unknown_table(id))
     }
 
     /// Returns the target's definition of the table with this source name.
-    pub(crate) fn on_target(&self, name: &TableName) -> Result<TableSchema, Error> {
-        Ok(self.named(name)?.1.on_target().into_owned())
+    pub(crate) fn on_target(&self, name: &TableName) -> Result<TargetTable, Error> {
+        Ok(self.named(name)?.1.on_target())
     }
 
     /// Returns the table with this source name, and its index.
-    pub(crate) fn named(&self, name: &TableName) -> Result<(usize, &TableSchema), Error> {
+    pub(crate) fn named(&self, name: &TableName) -> Result<(usize, &SourceTable), Error> {
         let found = self.progress.tables.iter().enumerate().find(|(_, table)| table.name == *name);
         found.ok_or_else(|| Error::bad_row(name, "expected a definition of each copied table, found none"))
     }

@@ -4,7 +4,7 @@ use peer_replication::ids::JobId;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::planner::{ContractReview, TargetSettings};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::connector::Connector;
 use crate::error::Error;
@@ -21,7 +21,7 @@ pub async fn refresh_contracts(
     connector: &Connector,
     spec: &JobSpec,
     job: &JobId,
-    tables: &mut [TableSchema],
+    tables: &mut [SourceTable],
 ) -> Result<(), Error> {
     let mut session = ServerSet::of_task(connector, spec, Task::Sink).connect().await?;
     let meta = Meta::new(spec.sink.meta_schema());

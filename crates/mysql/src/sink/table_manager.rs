@@ -2,7 +2,7 @@
 
 use peer_flow::sink::ApplyJob;
 use peer_replication::planner::{Notice, lost_rows_diagnostic};
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 
 use crate::error::Error;
 use crate::sink::committer::Committer;
@@ -31,7 +31,7 @@ impl<'a> TableManager<'a> {
     }
 
     /// Registers a table for the groups that follow. It does not store its definition on the target.
-    pub(crate) async fn register_table(&mut self, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
+    pub(crate) async fn register_table(&mut self, id: SchemaId, table: &SourceTable) -> Result<(), Error> {
         self.tables.name(self.committer.owner(), id, table).await?;
         self.tables.follow_progress(self.committer.committed().get());
         Ok(())
@@ -83,7 +83,7 @@ impl<'a> TableManager<'a> {
     }
 
     /// Raises the auto-increment counter of a table to `next`, the source's value. Nothing may be in flight.
-    pub(crate) async fn raise_counter(&mut self, table: &TableSchema, next: u64) -> Result<(), Error> {
+    pub(crate) async fn raise_counter(&mut self, table: &SourceTable, next: u64) -> Result<(), Error> {
         let outcome = counters::raise(self.committer.session().await?.session(), &table.on_target().name, next).await;
         // Roll back, because inspecting a table locks it until the transaction ends.
         self.committer.rollback().await?;

@@ -14,7 +14,7 @@ use peer_replication::ownership::AcquireRequest;
 use peer_replication::planner::DdlRequest;
 use peer_replication::stream::{Chunk, CopyPlan, CopyRow, Ddl, ListEdit, Origin, Progress, ScopeChange};
 use peer_schema::row::Change;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
@@ -188,7 +188,7 @@ impl Target {
     }
 
     /// See `schema_change::run`.
-    pub(super) async fn change_schema(&mut self, ddl: &Ddl, request: &DdlRequest) -> Result<(Seq, ListEdit<TableSchema>), Error> {
+    pub(super) async fn change_schema(&mut self, ddl: &Ddl, request: &DdlRequest) -> Result<(Seq, ListEdit<SourceTable>), Error> {
         let settings = self.tables.settings(self.committer.owner());
         schema_change::run(ddl, request, settings, &mut self.committer).await
     }

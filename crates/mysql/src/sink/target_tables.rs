@@ -4,7 +4,7 @@
 //! table has the source's columns, and otherwise as SQL. If the server rejects events
 //! but accepts the same rows as SQL, the rest of the stream uses SQL wherever that has the same result (`rows::row_events`).
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use itertools::Itertools;
@@ -18,9 +18,10 @@ use peer_replication::job::{ExistingTable, MysqlSink};
 use peer_replication::planner::TargetSettings;
 use peer_replication::scope::{AllowedSchemas, ProtectedSchemas};
 use peer_replication::stream::{Progress, RebuildPhase, ScopeChange, TxnPart};
+use peer_schema::definition::TableDefinition;
 use peer_schema::row::{Change, MinimalImages, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, RowHistory, SchemaId, TableAttributes, TableSchema};
+use peer_schema::table::{Column, RowHistory, SchemaId, SourceTable, TableAttributes, TargetTable};
 use tracing::warn;
 
 use crate::error::Error;
@@ -51,7 +52,7 @@ const ANY_SIZE: GroupLimits = GroupLimits {
 };
 
 #[derive(Clone, Debug)]
-pub(crate) struct TargetTable {
+pub(crate) struct WritableTable {
     pub sql: Arc<TableSql>,
     /// `None` if rows of this table go as SQL.
     pub events: Option<Arc<RowEvents>>,
@@ -71,7 +72,7 @@ pub(crate) struct TargetTable {
     pub rebuild: Option<Arc<RebuildSql>>,
 }
 
-impl TargetTable {
+impl WritableTable {
     /// Returns the statements for one effect. An effect with fewer than `rows_min` rows is sent as SQL, unless SQL's affected-row
     /// counts could not verify it or the table requires row events.
     pub(crate) fn statements(
@@ -221,7 +222,7 @@ impl TargetTable {
 /// The tables by their number in the stream.
 #[derive(Debug, Default)]
 pub struct TargetTables {
-    tables: Vec<Option<TargetTable>>,
+    tables: Vec<Option<WritableTable>>,
     /// The same tables, for refolding the transactions of a group that had a conflict.
     folding: GroupTables,
     policy: ConflictPolicy,
@@ -230,7 +231,7 @@ pub struct TargetTables {
     existing_table: ExistingTable,
     existing_rows: RowHistory,
     on_ddl: DdlPolicy,
-    /// See `TargetTable::accepts_other_values`.
+    /// See `WritableTable::accepts_other_values`.
     accepts_other_values: bool,
     /// Whether the source task has been told which tables need only minimal images.
     is_minimal_known: bool,
@@ -239,6 +240,38 @@ pub struct TargetTables {
     needs_full_images: bool,
     /// Whether the last stream has ended with a change of scope, which gives no reason to examine the other tables again.
     are_row_events_known: bool,
+}
+
+/// What the real tables may have otherwise than the source's.
+struct Peculiarities {
+    unique_keys: UniqueIndexNames,
+    /// Only those of the tables with stored generated columns.
+    definitions: BTreeMap<TableName, TableDefinition>,
+}
+
+impl Peculiarities {
+    async fn read(owner: &mut Owner, tables: Vec<TargetTable>) -> Result<Self, Error> {
+        let names: Vec<TableName> = tables.iter().map(|table| table.name.clone()).collect();
+        let computes =
+            |table: &&TargetTable| (0..table.columns.len()).any(|at| table.columns[at].is_generated && table.is_stored(at));
+        let computing: Vec<TableName> = tables
+            .iter()
+            .filter(computes)
+            .map(|table| table.name.clone())
+            .unique()
+            .collect();
+        let mut session = owner.control().await?;
+        let unique_keys = inspect::unique_index_names(&mut session, &names).await?;
+        let definitions = if computing.is_empty() {
+            BTreeMap::new()
+        } else {
+            inspect::known_definitions(&mut session, &computing).await?
+        };
+        Ok(Self {
+            unique_keys,
+            definitions,
+        })
+    }
 }
 
 impl TargetTables {
@@ -296,13 +329,12 @@ impl TargetTables {
     }
 
     /// Registers all tables again, from their source definitions.
-    pub(crate) async fn register_all(&mut self, owner: &mut Owner, tables: &[TableSchema]) -> Result<(), Error> {
+    pub(crate) async fn register_all(&mut self, owner: &mut Owner, tables: &[SourceTable]) -> Result<(), Error> {
         self.tables.clear();
         self.folding.truncate(0);
-        let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
-        let unique = inspect::unique_index_names(&mut *owner.control().await?, &names).await?;
+        let found = Peculiarities::read(owner, tables.iter().map(SourceTable::on_target).collect()).await?;
         for (id, table) in (0..).map(SchemaId).zip(tables) {
-            self.insert(id, table, &unique, owner.flavor())?;
+            self.insert(id, table, &found, owner.flavor())?;
         }
         self.link_cascades();
         triggers::warn_if_hidden(owner, &self.names()).await?;
@@ -314,7 +346,7 @@ impl TargetTables {
         &mut self,
         owner: &mut Owner,
         session: &mut ApplySession,
-        (before, after): (&[TableName], &[TableSchema]),
+        (before, after): (&[TableName], &[SourceTable]),
         change: &ScopeChange,
     ) -> Result<(), Error> {
         if change.restart.is_some() {
@@ -346,14 +378,14 @@ impl TargetTables {
         &mut self,
         owner: &mut Owner,
         session: &mut ApplySession,
-        tables: &[TableSchema],
+        tables: &[SourceTable],
         changed: &[usize],
     ) -> Result<(), Error> {
         self.is_minimal_known = false;
         self.tables.truncate(tables.len());
         self.folding.truncate(tables.len());
         let targets: HashSet<&TableName> = changed.iter().map(|at| tables[*at].target_name()).collect();
-        let changed: Vec<(SchemaId, &TableSchema)> = (0..)
+        let changed: Vec<(SchemaId, &SourceTable)> = (0..)
             .map(SchemaId)
             .zip(tables)
             .filter(|(_, table)| targets.contains(table.target_name()))
@@ -363,9 +395,9 @@ impl TargetTables {
                 owner.send_heartbeat();
             }
             let names: Vec<TableName> = some.iter().map(|(_, table)| table.on_target().name.clone()).collect();
-            let unique = inspect::unique_index_names(&mut *owner.control().await?, &names).await?;
+            let found = Peculiarities::read(owner, some.iter().map(|(_, table)| table.on_target()).collect()).await?;
             for (id, table) in some {
-                self.insert(*id, table, &unique, owner.flavor())?;
+                self.insert(*id, table, &found, owner.flavor())?;
             }
             if session.accepts_row_events().await? {
                 let ids: Vec<SchemaId> = some.iter().map(|(id, _)| *id).collect();
@@ -377,7 +409,7 @@ impl TargetTables {
         Ok(())
     }
 
-    /// Sets `TargetTable::outside_rows` and `TargetTable::rebuild`. Call it after tables have been registered, after a resynchronization
+    /// Sets `WritableTable::outside_rows` and `WritableTable::rebuild`. Call it after tables have been registered, after a resynchronization
     /// has ended, and after a rebuild has begun or ended.
     pub(crate) fn follow_progress(&mut self, progress: &Progress) {
         let stale: HashSet<&TableName> = progress
@@ -390,7 +422,7 @@ impl TargetTables {
             .tables
             .iter()
             .filter(|table| stale.contains(&table.name) && table.key.is_some() && protects_outside_rows(table));
-        let targets = protecting.map(TableSchema::target_name).unique();
+        let targets = protecting.map(SourceTable::target_name).unique();
         let conditions: HashMap<_, Arc<str>> = targets
             .map(|target| (target, outside_rows(&progress.tables, target).into()))
             .collect();
@@ -404,10 +436,9 @@ impl TargetTables {
     }
 
     /// Registers a table for the groups that follow.
-    pub(crate) async fn name(&mut self, owner: &mut Owner, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
-        let name = table.on_target().name.clone();
-        let unique = inspect::unique_index_names(&mut *owner.control().await?, &[name]).await?;
-        self.insert(id, table, &unique, owner.flavor())?;
+    pub(crate) async fn name(&mut self, owner: &mut Owner, id: SchemaId, table: &SourceTable) -> Result<(), Error> {
+        let found = Peculiarities::read(owner, vec![table.on_target()]).await?;
+        self.insert(id, table, &found, owner.flavor())?;
         self.link_cascades();
         Ok(())
     }
@@ -425,22 +456,26 @@ impl TargetTables {
         }
     }
 
-    /// Adds a table. `unique` lists the unique keys on the target, which may differ from the source's.
-    fn insert(&mut self, id: SchemaId, table: &TableSchema, unique: &UniqueIndexNames, flavor: Flavor) -> Result<(), Error> {
+    fn insert(&mut self, id: SchemaId, table: &SourceTable, found: &Peculiarities, flavor: Flavor) -> Result<(), Error> {
         let attributes = TableAttributes::of(table);
-        let mut table = table.on_target().into_owned();
+        let mut table = table.on_target();
         self.protected
             .check_writable(&table.name)
             .map_err(Error::unsuitable_because)?;
         let used = table.key.as_ref().map(|key| &key.index);
-        table.has_secondary_unique |= unique.get(&table.name).into_iter().flatten().any(|index| Some(index) != used);
+        table.has_secondary_unique |= found
+            .unique_keys
+            .get(&table.name)
+            .into_iter()
+            .flatten()
+            .any(|index| Some(index) != used);
         let at = id.0 as usize;
         if self.tables.len() <= at {
             self.tables.resize(at + 1, None);
         }
-        let generated = GeneratedCheck::new(&table, flavor.server()).map(Arc::new);
+        let generated = GeneratedCheck::new(&table, found.definitions.get(&table.name), flavor.server()).map(Arc::new);
         self.folding.set(id, table);
-        self.tables[at] = self.folding.get(id).cloned().map(|table| TargetTable {
+        self.tables[at] = self.folding.get(id).cloned().map(|table| WritableTable {
             sql: Arc::new(TableSql::new(table).on_server(flavor)),
             events: None,
             is_loadable: generated.is_none(),
@@ -463,7 +498,7 @@ impl TargetTables {
         triggers::check(owner, &self.names(), self.drops_triggers).await
     }
 
-    pub(crate) fn get(&self, id: SchemaId) -> Result<&TargetTable, Error> {
+    pub(crate) fn get(&self, id: SchemaId) -> Result<&WritableTable, Error> {
         let table = self.tables.get(id.0 as usize).and_then(Option::as_ref);
         table.ok_or_else(|| unknown_table(id))
     }
@@ -586,7 +621,7 @@ impl TargetTables {
 
     /// Records that the server rejected row events but accepted the same rows as SQL.
     pub(crate) fn on_row_events_refused(&mut self, owner: &Owner) {
-        if !self.tables.iter().flatten().any(TargetTable::prefers_row_events) {
+        if !self.tables.iter().flatten().any(WritableTable::prefers_row_events) {
             return;
         }
         warn!(job = %owner.job().name, "the target rejected row events but accepted the same rows as SQL; this stream now \
@@ -613,7 +648,7 @@ impl TargetTables {
         if self.needs_full_images || self.policy.check != RowCheck::Key || self.policy.on_conflict != OnConflict::Pause {
             return Vec::new();
         }
-        let takes_images = |table: &TargetTable| {
+        let takes_images = |table: &WritableTable| {
             let events = table.events.as_ref();
             events.is_some_and(|events| events.accepts_images() && MinimalImages::new(&events.table().schema).is_some())
         };
@@ -640,10 +675,10 @@ impl TargetTables {
     }
 }
 
-/// Returns the statements for effects that are written in one transaction. See `TargetTable::statements` for `rows_min`.
+/// Returns the statements for effects that are written in one transaction. See `WritableTable::statements` for `rows_min`.
 pub(crate) fn group_statements<'a>(
     effects: &[TableEffect],
-    table: impl Fn(SchemaId) -> Result<&'a TargetTable, Error>,
+    table: impl Fn(SchemaId) -> Result<&'a WritableTable, Error>,
     rows_min: usize,
     limits: StatementLimits,
     check: RowCheck,
@@ -663,7 +698,7 @@ pub(crate) fn group_statements<'a>(
 
 /// Returns the condition for the rows of `target` that are outside the boundaries of all of the job's `tables`. A boundary that cannot
 /// be evaluated, because its column is gone, counts as empty.
-pub(crate) fn outside_rows(tables: &[TableSchema], target: &TableName) -> String {
+pub(crate) fn outside_rows(tables: &[SourceTable], target: &TableName) -> String {
     let shards = tables.iter().filter(|table| table.target_name() == target);
     let inside = shards.map(|shard| filter_sql(&shard.owned_part(shard.contract().widest_boundary().as_deref())));
     let inside = inside

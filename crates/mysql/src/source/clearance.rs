@@ -9,7 +9,7 @@ use peer_replication::scope::{SendableRows, SourcePolicy, untrusted_definition};
 use peer_replication::stream::{BinlogPosition, CopyRow, TransactionSet, is_at_or_after};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::error::Error;
 use crate::schema::base_table::NO_SUCH_TABLE;
@@ -75,7 +75,7 @@ impl Clearance {
     }
 
     /// Makes the next `review` examine these tables again.
-    pub(crate) fn revoke(&mut self, changed: &[TableSchema]) {
+    pub(crate) fn revoke(&mut self, changed: &[SourceTable]) {
         for table in changed {
             self.cleared.remove(&table.name);
         }
@@ -85,7 +85,7 @@ impl Clearance {
     pub(crate) async fn review(
         &mut self,
         session: &mut Session,
-        tables: &[TableSchema],
+        tables: &[SourceTable],
         copy: &[CopyRow],
         executed: &TransactionSet,
         hint: &BinlogPosition,
@@ -166,7 +166,7 @@ pub(crate) async fn select_fault(session: &mut Session, grants: &Grants, name: &
 pub(crate) async fn examine(
     session: &mut Session,
     policy: &SourcePolicy,
-    table: &TableSchema,
+    table: &SourceTable,
     is_queried: bool,
 ) -> Result<Option<Withheld>, Error> {
     let name = &table.name;
@@ -185,7 +185,7 @@ pub(crate) async fn examine(
     if policy.is_partial(name) {
         let actual = match inspect::definition(session, name).await {
             Err(Error::Unsuitable(_)) => None,
-            actual => actual?.map(|definition| TableSchema::defined(name.clone(), definition)),
+            actual => actual?.map(|definition| SourceTable::defined(name.clone(), definition)),
         };
         let sendable = policy.sendable_rows(table, actual.as_ref());
         if sendable != SendableRows::All {

@@ -13,7 +13,7 @@ use peer_replication::scope::SelectedTable;
 use peer_replication::stream::{BinlogPosition, PositionForm, TransactionSet};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -35,7 +35,7 @@ const TABLES_PER_BATCH: usize = 100;
 #[derive(Clone, Debug)]
 pub struct Definitions {
     /// The tables in the order of selection, each with its mapping to the target.
-    pub tables: Vec<TableSchema>,
+    pub tables: Vec<SourceTable>,
     /// The source's executed GTID set. The definitions reflect exactly the schema changes in this set.
     pub executed: TransactionSet,
 }
@@ -86,7 +86,7 @@ pub(crate) struct DefinitionReader {
     form: PositionForm,
     /// The end of the part of the binary log that was searched for changes to `known`.
     checked_until: BinlogPosition,
-    known: BTreeMap<TableName, TableSchema>,
+    known: BTreeMap<TableName, SourceTable>,
     /// Receives the number of tables read so far.
     tables_read: watch::Sender<Option<DefinitionProgress>>,
 }
@@ -177,7 +177,7 @@ async fn read_missing(
     session: &mut Session,
     spec: &JobSpec,
     chosen: &[SelectedTable],
-    known: &mut BTreeMap<TableName, TableSchema>,
+    known: &mut BTreeMap<TableName, SourceTable>,
     tables_read: &watch::Sender<Option<DefinitionProgress>>,
 ) -> Result<(), Error> {
     let is_missing = |chosen: &&SelectedTable| !known.contains_key(&chosen.name);
@@ -216,6 +216,6 @@ async fn await_changes(session: &mut Session, table: &TableName) -> Result<(), E
 
 /// Returns the names of the table and of the parent tables that its foreign keys reference. Renaming any of these tables changes
 /// the table's definition.
-fn names_in(table: &TableSchema) -> BTreeSet<TableName> {
+fn names_in(table: &SourceTable) -> BTreeSet<TableName> {
     table.definition.parents().into_iter().chain([&table.name]).cloned().collect()
 }

@@ -14,7 +14,7 @@ use peer_replication::scope::selection::{EmptyRules, SYSTEM_SCHEMAS, choose, cho
 use peer_replication::scope::{NamePattern, ProtectedSchemas, SelectedTable, map_of};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::connector::credentials;
 use crate::error::Error;
@@ -149,7 +149,7 @@ async fn require_visible(session: &mut Session, name: &TableName) -> Result<(), 
 ///
 /// # Errors
 /// Same as `inspect::tables`. All faults of the selection itself are in the inner result.
-pub(crate) async fn mapped(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<TableSchema>, Diagnostics>, Error> {
+pub(crate) async fn mapped(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<SourceTable>, Diagnostics>, Error> {
     let chosen = match chosen(session, spec).await? {
         Ok(chosen) => chosen,
         Err(faults) => return Ok(Err(faults)),
@@ -170,7 +170,7 @@ pub(crate) async fn definitions_of(
     session: &mut Session,
     spec: &JobSpec,
     chosen: &[SelectedTable],
-) -> Result<Result<Vec<TableSchema>, Diagnostics>, Error> {
+) -> Result<Result<Vec<SourceTable>, Diagnostics>, Error> {
     let names: Vec<TableName> = chosen.iter().map(|table| table.name.clone()).collect();
     let mut tables = inspect::tables(session, &names).await?;
     let collations = schema_collations(session).await?;
@@ -199,7 +199,7 @@ pub(crate) async fn definitions_of(
 ///
 /// # Errors
 /// `Unsuitable` names the first foreign key whose cascades cannot be repeated.
-pub(crate) async fn check_cascades(session: &mut Session, spec: &JobSpec, tables: &[TableSchema]) -> Result<(), Error> {
+pub(crate) async fn check_cascades(session: &mut Session, spec: &JobSpec, tables: &[SourceTable]) -> Result<(), Error> {
     let is_chosen = |name: &TableName| choose_one(&spec.tables, &spec.selection, name).is_some();
     match cascades::unsupported(tables, tables, is_chosen).into_iter().next() {
         Some(error) if cascades::has_unlogged_cascades(session).await? => Err(error),
@@ -211,7 +211,7 @@ pub(crate) async fn check_cascades(session: &mut Session, spec: &JobSpec, tables
 ///
 /// # Errors
 /// Same as `mapped`. The first fault in the table selection is returned as `Unsuitable`.
-pub fn resolved<'a>(session: &'a mut Session, spec: &'a JobSpec) -> BoxFuture<'a, Result<Vec<TableSchema>, Error>> {
+pub fn resolved<'a>(session: &'a mut Session, spec: &'a JobSpec) -> BoxFuture<'a, Result<Vec<SourceTable>, Error>> {
     Box::pin(async move { mapped(session, spec).await?.map_err(first) })
 }
 

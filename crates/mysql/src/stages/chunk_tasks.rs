@@ -18,7 +18,7 @@ use peer_replication::job::CopySpec;
 use peer_replication::stream::{BinlogPosition, Position, is_at_or_after};
 use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
@@ -368,7 +368,7 @@ impl ChunkTasks {
 
 async fn read_part(
     reader: LazyReader,
-    table: TableSchema,
+    table: SourceTable,
     range: KeyRange,
     after: Position,
     bytes_max: u64,

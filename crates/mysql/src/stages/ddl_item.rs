@@ -15,7 +15,7 @@ use peer_replication::scope::{ProtectedSchemas, is_working_table};
 use peer_replication::stream::{Ddl, DdlKind, DdlStep, Origin, PositionForm, Replacement, TransactionSet};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::connector::Database;
 use crate::error::Error;
@@ -39,7 +39,7 @@ pub(crate) async fn complete(
     ddl: &mut Ddl,
     source: &Database,
     spec: &JobSpec,
-    tables: &[TableSchema],
+    tables: &[SourceTable],
     source_uuid: &str,
 ) -> Result<(), Error> {
     let is_to_look_up = |step: &DdlStep| matches!(step, DdlStep::Replace { by: None, .. });
@@ -82,7 +82,7 @@ pub(crate) async fn adopt_working_tables(
     ddl: &mut Ddl,
     source: &Database,
     spec: &JobSpec,
-    tables: &[TableSchema],
+    tables: &[SourceTable],
     source_uuid: &str,
 ) -> Result<(), Error> {
     let mut gone = Vec::new();
@@ -128,7 +128,7 @@ pub(crate) async fn adopt_working_tables(
 
 /// Lets the stream apply all later changes to the tables that were looked up, unless the backlog may change their definitions. The copy
 /// of a table that is not in `known` includes those changes, except for an archive.
-async fn close_gaps(session: &mut Session, ddl: &mut Ddl, known: &[TableSchema]) -> Result<(), Error> {
+async fn close_gaps(session: &mut Session, ddl: &mut Ddl, known: &[SourceTable]) -> Result<(), Error> {
     let replacements: Vec<_> = ddl
         .steps
         .iter_mut()

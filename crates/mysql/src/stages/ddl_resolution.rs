@@ -14,7 +14,7 @@ use peer_schema::definition::{
     ChangeIntent, Cursor, IndexOrigin, PRIMARY, SqlCollation, StatementContext, TableChange, TableDefinition, Unsupported,
 };
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{ColumnKind, TableSchema, reshape};
+use peer_schema::table::{ColumnKind, SourceTable, TableSchema, reshape};
 use tracing::warn;
 
 use crate::connector::Database;
@@ -33,7 +33,7 @@ pub(crate) struct DdlResolver<'a> {
     pub spec: &'a JobSpec,
     pub source: &'a Database,
     pub spare_session: &'a SpareSession,
-    pub tables: &'a [TableSchema],
+    pub tables: &'a [SourceTable],
     pub catalog: &'a Catalog,
     pub source_uuid: &'a str,
 }
@@ -42,8 +42,8 @@ pub(crate) struct DdlResolver<'a> {
 #[derive(Clone, Copy)]
 enum Derivation<'a> {
     Create,
-    Like(&'a TableSchema),
-    Alter(&'a TableSchema),
+    Like(&'a SourceTable),
+    Alter(&'a SourceTable),
 }
 
 impl<'a> DdlResolver<'a> {
@@ -64,7 +64,7 @@ impl<'a> DdlResolver<'a> {
             && let Some((before, ghost)) = self.known(table).zip(self.catalog.ghost(ghost))
         {
             ddl.intent = swap_intent(ghost, before);
-            return self.finish(ddl, reshape::renamed(&ghost.definition, &before.name));
+            return self.finish(ddl, ghost.definition.renamed(&before.name));
         }
         let Some((name, derivation)) = ddl.steps.iter().find_map(|step| self.derivation(step)) else {
             return Ok(());
@@ -78,10 +78,13 @@ impl<'a> DdlResolver<'a> {
             }
         }
         let derived = self.derive(&mut session, ddl, &name, derivation).await?;
-        self.spare_session.keep(session);
         match derived {
-            Ok(table) => self.finish(ddl, table),
+            Ok(table) => {
+                self.spare_session.keep(session);
+                self.finish(ddl, table)
+            }
             Err(reason) => {
+                session.close().await;
                 warn!(gtid = %ddl.gtid, table = %name, reason = %Redactable::sensitive(reason.0), "cannot interpret a schema change, so the table will be resynchronized");
                 let children: Vec<_> = self
                     .tables_with_affected_keys(ddl, &name)
@@ -93,14 +96,14 @@ impl<'a> DdlResolver<'a> {
         }
     }
 
-    fn known(&self, name: &TableName) -> Option<&'a TableSchema> {
+    fn known(&self, name: &TableName) -> Option<&'a SourceTable> {
         self.tables.iter().find(|table| table.name == *name)
     }
 
     /// Returns the tables whose foreign keys may be lost, or left with the old name of their parent, if the statement rebuilds the
     /// table `name`. MariaDB and MySQL 5.7 do that if they copy and rename a table in one statement.
     fn tables_with_affected_keys(&self, ddl: &Ddl, name: &TableName) -> impl Iterator<Item = TableName> {
-        let is_affected = move |table: &&TableSchema| {
+        let is_affected = move |table: &&SourceTable| {
             let mut keys = table.definition.foreign_keys.iter();
             may_lose_foreign_keys(ddl) && keys.any(|key| table.name == *name || key.parent == *name)
         };
@@ -143,7 +146,7 @@ impl<'a> DdlResolver<'a> {
         ddl: &mut Ddl,
         name: &TableName,
         derivation: Derivation<'_>,
-    ) -> Result<Result<TableSchema, Unsupported>, Error> {
+    ) -> Result<Result<SourceTable, Unsupported>, Error> {
         let text = ddl.executed_text.as_ref().unwrap_or(&ddl.statement);
         system_zone::resolve(session, text, &mut ddl.session).await?;
         if ddl.session.server.is_mariadb_at_least(100_600)
@@ -154,7 +157,7 @@ impl<'a> DdlResolver<'a> {
                 return Ok(Err(Unsupported("the name utf8 for utf8mb4".into())));
             }
         }
-        let has_unknown_origin = |table: &TableSchema| {
+        let has_unknown_origin = |table: &SourceTable| {
             table
                 .definition
                 .indexes
@@ -205,7 +208,7 @@ impl<'a> DdlResolver<'a> {
         if let Some(reason) = self.doubt(ddl, name, &definition) {
             return Ok(Err(Unsupported(reason.into())));
         }
-        let mut table = TableSchema::defined(name.clone(), definition);
+        let mut table = SourceTable::defined(name.clone(), definition);
         if session.flavor().has_usable_minimal_images() {
             table.defaults = Some(defaults::of_statement(session, &table).await?);
             old.into_iter()
@@ -237,10 +240,10 @@ impl<'a> DdlResolver<'a> {
         Ok(())
     }
 
-    fn finish(&self, ddl: &mut Ddl, mut table: TableSchema) -> Result<(), Error> {
+    fn finish(&self, ddl: &mut Ddl, mut table: SourceTable) -> Result<(), Error> {
         let before = self.known(&table.name);
         let has_other_keys =
-            |new: &TableSchema| before.is_none_or(|old| old.transforms().secrets().ne(new.transforms().secrets()));
+            |new: &SourceTable| before.is_none_or(|old| old.transforms().secrets().ne(new.transforms().secrets()));
         // A mask that an update has added may begin with the statement that adds its column.
         table.mask_fingerprint = match with_map(table.clone(), &self.spec.scope().selector(), &[]) {
             Ok(new) if has_other_keys(&new) => credentials::mask_keys(self.source, [&new])?.fingerprint(&new),
@@ -272,10 +275,12 @@ fn keep_float_defaults(old: &TableSchema, new: &mut TableSchema, intent: &Change
             .filter(|origin| origin.literal_default().is_some() && origin.default == column.default);
         let from = origin.and_then(|origin| old.columns.iter().position(|own| own.name == origin.name));
         let is_float = |from: &usize| old.columns[*from].kind == ColumnKind::Float && new.columns[at].kind == ColumnKind::Float;
-        let value = from.filter(is_float).and_then(|from| old.defaults.as_ref()?.get(&from));
-        new.defaults
-            .iter_mut()
-            .for_each(|defaults| defaults.extend(value.map(|value| (at, value.clone()))));
+        let value = from
+            .filter(is_float)
+            .and_then(|from| old.defaults.as_ref()?.get(&from).cloned());
+        if let Some((value, defaults)) = value.zip(new.defaults.as_mut()) {
+            defaults.insert(at, value);
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use peer_flow::source::MinimalTables;
 use peer_replication::stream::Item;
 use peer_schema::row::{Change, MinimalImages};
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 use tokio::sync::watch;
 
 use crate::error::Error;
@@ -24,8 +24,8 @@ pub struct ImageMinimizer {
 
 impl ImageMinimizer {
     /// `SchemaId` n is element n of `tables`.
-    pub fn new(tables: &[TableSchema], wanted: watch::Receiver<MinimalTables>) -> Self {
-        let cut = |(at, table): (usize, &TableSchema)| {
+    pub fn new(tables: &[SourceTable], wanted: watch::Receiver<MinimalTables>) -> Self {
+        let cut = |(at, table): (usize, &SourceTable)| {
             let images =
                 MinimalImages::new(&table.on_target()).filter(|_| table.map.is_none() || table.transforms().changes_columns())?;
             Some((schema_id(at), (images, table.name.to_string())))

@@ -23,7 +23,7 @@ use peer_replication::scope::JobScope;
 use peer_replication::stream::{
     BinlogPosition, Catalog, GapDetector, Item, ReaderEvent, ResyncAnswer, ResyncStep, TransactionSet, is_at_or_after,
 };
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use tokio::sync::watch;
 
 use crate::connector::Database;
@@ -75,7 +75,7 @@ pub struct InterleaveArgs {
     pub unfinished: TransactionSet,
     /// Set while the copy is unfinished.
     pub urgency: Urgency,
-    pub tables: Arc<Vec<TableSchema>>,
+    pub tables: Arc<Vec<SourceTable>>,
     /// The job's new scope, which ends this stream; `None` while the job still selects the same tables as `spec`.
     pub next_scope: watch::Receiver<Option<Box<JobScope>>>,
 }

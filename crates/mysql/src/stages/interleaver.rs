@@ -15,7 +15,7 @@ use peer_replication::stream::{
     BinlogPosition, CopyRow, Item, LogDetails, Origin, Position, ReaderEvent, RowLocation, TransactionId, TransactionSet, TxnPart,
 };
 use peer_schema::row::{Change, Key, RowError, memory_bytes};
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 
 use crate::connector::Database;
 use crate::error::Error;
@@ -95,7 +95,7 @@ struct PreparedXa {
 
 impl Interleaver {
     /// Creates an interleaver for a stream that begins after `from`; `copy` is the target's copy progress for each table.
-    pub fn new(source: &Database, tables: &[TableSchema], copy: &[CopyRow], from: Position) -> Self {
+    pub fn new(source: &Database, tables: &[SourceTable], copy: &[CopyRow], from: Position) -> Self {
         Self {
             copy: CopyState::new(tables, copy),
             looped_back: None,

@@ -12,7 +12,7 @@ use peer_replication::diagnostic::{Action, Diagnostic, Remedy};
 use peer_replication::scope::{Projection, ProjectionError};
 use peer_replication::stream::{Chunk, Item, TransactionId, TxnPart};
 use peer_schema::row::{Change, Row, RowError};
-use peer_schema::table::{SchemaId, TableSchema, is_computable};
+use peer_schema::table::{SchemaId, SourceTable, is_computable};
 
 use crate::connector::Database;
 use crate::error::Error;
@@ -28,7 +28,7 @@ pub struct Projector {
     /// Tables whose rows are transformed or filtered.
     tables: HashMap<SchemaId, Mapped>,
     /// Tables with generated values that the source may have to compute, and the ordinals of those columns.
-    computed: HashMap<SchemaId, (TableSchema, Vec<usize>)>,
+    computed: HashMap<SchemaId, (SourceTable, Vec<usize>)>,
     oracle: FilterOracle,
     withheld: HashMap<SchemaId, Withheld>,
 }
@@ -52,7 +52,7 @@ impl Projector {
     ///
     /// # Errors
     /// The key of a mask is missing, or a filter does not match its table because it was built for a different one.
-    pub fn new(source: Database, tables: &[TableSchema]) -> Result<Self, Error> {
+    pub fn new(source: Database, tables: &[SourceTable]) -> Result<Self, Error> {
         let (mut mapped, mut computed) = (HashMap::new(), HashMap::new());
         let keys = credentials::mask_keys(&source, tables)?;
         for (at, table) in tables.iter().enumerate() {
@@ -85,7 +85,7 @@ impl Projector {
 
     /// Makes `project` fail at the first change that is not cleared. Until then, a change of scope may still replace its table.
     #[must_use]
-    pub(crate) fn with_clearance(mut self, clearance: &Clearance, tables: &[TableSchema]) -> Self {
+    pub(crate) fn with_clearance(mut self, clearance: &Clearance, tables: &[SourceTable]) -> Self {
         for (at, table) in tables.iter().enumerate() {
             if let Some(withheld) = clearance.withheld().get(&table.name) {
                 self.withheld.insert(schema_id(at), withheld.clone());

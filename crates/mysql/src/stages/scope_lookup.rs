@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use peer_replication::ddl::mask_guard;
 use peer_replication::job::JobSpec;
+use peer_schema::table::SourceTable;
 
 use peer_replication::scope::{JobScope, ScopeEffect, TableLimits, TableSelector, with_map};
 use peer_replication::stream::{
@@ -17,7 +18,6 @@ use peer_replication::stream::{
 };
 use peer_schema::definition::compare::is_unchanged;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -71,7 +71,7 @@ pub struct ScopeLookup {
     /// The job with the new scope.
     spec: JobSpec,
     /// The tables of the job as the target has them.
-    known: Vec<TableSchema>,
+    known: Vec<SourceTable>,
     concerned: AffectedTables,
     /// The source's selected tables that are not in `known`.
     unknown: Vec<TableName>,
@@ -91,7 +91,7 @@ impl ScopeLookup {
         source: Database,
         spec: JobSpec,
         next: JobScope,
-        known: Vec<TableSchema>,
+        known: Vec<SourceTable>,
         source_uuid: String,
         processed: TransactionSet,
     ) -> Result<Self, Error> {
@@ -224,13 +224,13 @@ impl ScopeLookup {
     }
 
     /// Returns a known table, unless an operator has asked to resynchronize it.
-    fn known_without_request(&self, name: &TableName) -> Option<&TableSchema> {
+    fn known_without_request(&self, name: &TableName) -> Option<&SourceTable> {
         let known = self.known.iter().find(|table| table.name == *name);
         known.filter(|_| !self.before.is_older(&self.spec.scope(), name))
     }
 
     /// Returns a known table under the new rules; `None` if they do not fit it, or if a new mask may miss its column.
-    fn remapped(&self, known: &TableSchema, present: Option<&TableSchema>) -> Option<TableSchema> {
+    fn remapped(&self, known: &SourceTable, present: Option<&SourceTable>) -> Option<SourceTable> {
         let new = with_map(known.clone(), &self.spec.scope().selector(), &[]).ok()?;
         present
             .is_none_or(|present| !mask_guard::may_be_masked_later(known, &new, present))
@@ -238,7 +238,7 @@ impl ScopeLookup {
     }
 
     /// Whether a table needs no resynchronization, because its new rule gives its definition the same mapping.
-    fn keeps_mapping(&self, name: &TableName, present: Option<&TableSchema>) -> bool {
+    fn keeps_mapping(&self, name: &TableName, present: Option<&SourceTable>) -> bool {
         self.known_without_request(name).is_some_and(|known| {
             self.remapped(known, present).is_some_and(|new| new.map == known.map)
                 && (known.cascades.iter()).all(|cascade| !self.concerned.copied.contains(&cascade.parent))
@@ -251,11 +251,11 @@ impl ScopeLookup {
     async fn logged_definition(
         &mut self,
         name: &TableName,
-        present: Option<&TableSchema>,
+        present: Option<&SourceTable>,
         position: &BinlogPosition,
         processed: &TransactionSet,
         backlog: u64,
-    ) -> Result<Option<TableSchema>, Error> {
+    ) -> Result<Option<SourceTable>, Error> {
         let known = self.known.iter().find(|table| table.name == *name);
         let Some(mut known) = known.and_then(|known| self.remapped(known, present)) else {
             return Ok(None);
@@ -316,9 +316,9 @@ impl ScopeLookup {
         let read = self.reader.read(&mut self.session, &self.spec, which).await?;
         if concerned != self.concerned {
             let is_other =
-                |table: &&TableSchema| concerned.copied.contains(&table.name) || concerned.leaving.contains(&table.name);
+                |table: &&SourceTable| concerned.copied.contains(&table.name) || concerned.leaving.contains(&table.name);
             let staying = self.known.iter().filter(|table| !is_other(table));
-            let after: Vec<TableSchema> = staying.chain(&read.tables).cloned().collect();
+            let after: Vec<SourceTable> = staying.chain(&read.tables).cloned().collect();
             tables::check_cascades(&mut self.session, &self.spec, &after).await?;
             self.concerned = concerned;
         }

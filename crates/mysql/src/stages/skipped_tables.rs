@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use peer_replication::scope::TableSelector;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -17,7 +17,7 @@ const REPORTED_MAX: usize = 20;
 pub(super) async fn report(
     source: &SharedSource,
     wanted: TableSelector,
-    tables: Arc<Vec<TableSchema>>,
+    tables: Arc<Vec<SourceTable>>,
     out: &watch::Sender<Vec<String>>,
 ) -> Infallible {
     if wanted.has_table_patterns() {

@@ -27,7 +27,7 @@ use peer_replication::resync::HeldChunks;
 use peer_replication::scope::{JobScope, RestartPermission, ScopeEffect};
 use peer_replication::stream::{Catalog, Item, Progress, ReaderEvent, Resumption, TransactionSet};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -156,7 +156,7 @@ impl SourceStages<'_> {
         let updated = self.spec.with_scope(next_scope.as_deref().unwrap_or(&scope));
         compile_patterns(&updated.selection).await?;
         let policy = credentials::source_policy(self.sources.connector(), &updated)?;
-        let is_unaffected = |table: &&TableSchema| {
+        let is_unaffected = |table: &&SourceTable| {
             let effect = next_scope.as_ref().and_then(|next| scope.effect(next, &table.name));
             effect.is_none_or(|effect| effect == ScopeEffect::Stays)
         };
@@ -174,7 +174,7 @@ impl SourceStages<'_> {
             session.close().await;
             return std::future::pending().await;
         };
-        let unaffected: Vec<TableSchema> = start.tables.iter().filter(is_unaffected).cloned().collect();
+        let unaffected: Vec<SourceTable> = start.tables.iter().filter(is_unaffected).cloned().collect();
         tables::check_cascades(&mut session, &updated, &unaffected)
             .await
             .map_err(cascades::in_backlog)?;
@@ -291,13 +291,13 @@ impl SourceStages<'_> {
 
     /// Checks that the job's database secret permits access to the schemas of these tables. The table list cannot be trusted,
     /// because it comes from the sink, which may run in another site.
-    fn permit_tables(&self, tables: &[TableSchema], catalog: &Catalog) -> Result<(), Error> {
+    fn permit_tables(&self, tables: &[SourceTable], catalog: &Catalog) -> Result<(), Error> {
         let tables = tables.iter().chain(catalog.ghosts().iter().map(|ghost| &ghost.definition));
         credentials::permit_schemas(&self.database(), tables.map(|table| table.name.schema.as_str()))
     }
 
     /// Repeats the stream's startup checks for the tables that a schema change renamed or altered.
-    async fn check_changed(&self, start: &Start, before: &Scope, mut changed: Vec<TableSchema>) -> Result<(), FlowError> {
+    async fn check_changed(&self, start: &Start, before: &Scope, mut changed: Vec<SourceTable>) -> Result<(), FlowError> {
         let wanted = self.spec.scope().selector();
         let unlogged = changed.iter().filter(|table| table.has_unlogged_cascades());
         let errors = cascades::unsupported(unlogged, &start.tables, |name| wanted.choice(name).is_some());
@@ -313,9 +313,9 @@ impl SourceStages<'_> {
     }
 
     /// A Kafka sink subscribes again after each schema change, so this also finds a foreign key that is added later.
-    async fn check_unpublished_cascades(&self, session: &mut Session, tables: &[TableSchema]) -> Result<(), Error> {
+    async fn check_unpublished_cascades(&self, session: &mut Session, tables: &[SourceTable]) -> Result<(), Error> {
         let next_scope = self.next_scope.borrow().as_ref().map(|scope| scope.selector());
-        let is_kept = |table: &&TableSchema| next_scope.as_ref().is_none_or(|wanted| wanted.choice(&table.name).is_some());
+        let is_kept = |table: &&SourceTable| next_scope.as_ref().is_none_or(|wanted| wanted.choice(&table.name).is_some());
         let fault = tables
             .iter()
             .filter(is_kept)
@@ -326,7 +326,7 @@ impl SourceStages<'_> {
         }
     }
 
-    async fn check_circular(&self, tables: &[TableSchema], target_uuid: &str) -> Result<(), FlowError> {
+    async fn check_circular(&self, tables: &[SourceTable], target_uuid: &str) -> Result<(), FlowError> {
         if !tables.is_empty() {
             let mut session = session::connect(&self.database()).await?;
             source_start::check_circular(&mut session, &self.spec, tables, target_uuid, &*self.guard).await?;
@@ -417,10 +417,10 @@ impl SourceStages<'_> {
         let endpoint = &self.database();
         let scope = scope_on_server(&mut session, scope.for_database(self.spec.sink.executes_ddl())).await?;
         self.check_unpublished_cascades(&mut session, &start.tables).await?;
-        if start.copy.iter().all(|row| row.is_done) {
+        if self.resumption.borrow().is_some() && start.copy.iter().all(|row| row.is_done) {
             self.spare_session.keep(session);
         } else {
-            // A copy needs its connections for the rows.
+            // Many jobs may be starting, and a copy needs its connections for the rows.
             session.close().await;
         }
         let interest = Interest::Tables {

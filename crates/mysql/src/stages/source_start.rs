@@ -19,7 +19,7 @@ use peer_replication::stream::{
     ScopeChange, TransactionSet, TxnPart,
 };
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -52,7 +52,7 @@ pub(crate) struct Start {
     pub flavor: Flavor,
     pub source_uuid: String,
     /// All tables; `SchemaId` n is element n.
-    pub tables: Arc<Vec<TableSchema>>,
+    pub tables: Arc<Vec<SourceTable>>,
     pub catalog: Catalog,
     /// The target's copy progress for each table.
     pub copy: Vec<CopyRow>,
@@ -76,7 +76,7 @@ pub(crate) struct Start {
 
 impl Start {
     /// Moves the start to the position after a schema change. Returns the tables that have a new name or a new definition.
-    pub(crate) fn resume(&mut self, resumption: Resumption) -> Vec<TableSchema> {
+    pub(crate) fn resume(&mut self, resumption: Resumption) -> Vec<SourceTable> {
         let changed = resumption.tables.changed().map(|(_, table)| table.clone()).collect();
         resumption.tables.apply(Arc::make_mut(&mut self.tables));
         (self.position, self.copy, self.catalog) = (resumption.executed, resumption.copy, resumption.catalog);
@@ -157,7 +157,7 @@ pub(crate) async fn restart(
     let Some(Item::Start { fingerprint, .. }) = start.items.pop() else {
         unreachable!("the start is the last of the first items");
     };
-    let replacement = |(table, row): (&TableSchema, CopyRow)| Replacement {
+    let replacement = |(table, row): (&SourceTable, CopyRow)| Replacement {
         table: table.clone(),
         since: TransactionSet::default(),
         rows_estimate: row.rows_estimate,
@@ -186,7 +186,7 @@ pub(crate) async fn restart(
 pub(crate) async fn check_circular(
     session: &mut Session,
     spec: &JobSpec,
-    tables: &[TableSchema],
+    tables: &[SourceTable],
     target_uuid: &str,
     guard: &(dyn Fn() -> GuardContext + Sync),
 ) -> Result<(), FlowError> {
@@ -279,14 +279,14 @@ fn is_untouched(copy: &[CopyRow]) -> bool {
 
 /// Returns a reset for each keyless table that was partly copied, so that its copy begins again. A table whose
 /// copy has not begun is not reset, because it has no rows from this job but may have rows from other writers.
-fn resets(tables: &[TableSchema], copy: &[CopyRow]) -> Vec<Item> {
+fn resets(tables: &[SourceTable], copy: &[CopyRow]) -> Vec<Item> {
     let begun = copy.iter().filter(|row| !row.is_done && row.rows > 0);
     let keyless = begun.filter_map(|row| keyless(tables, row));
     keyless.map(|table| Item::Reset { table }).collect()
 }
 
 /// Returns the table of a copy row if that table is keyless, in which case its copy cannot be resumed.
-fn keyless(tables: &[TableSchema], row: &CopyRow) -> Option<SchemaId> {
+fn keyless(tables: &[SourceTable], row: &CopyRow) -> Option<SchemaId> {
     let at = tables
         .iter()
         .position(|table| table.name == row.table && table.key.is_none())?;
@@ -397,7 +397,7 @@ async fn explicit_start(session: &mut Session, spec: &JobSpec, source: &SourceHi
 }
 
 /// Returns the initial copy progress: every table, with nothing copied yet.
-async fn copy_rows(session: &mut Session, tables: &[TableSchema]) -> Result<Vec<CopyRow>, Error> {
+async fn copy_rows(session: &mut Session, tables: &[SourceTable]) -> Result<Vec<CopyRow>, Error> {
     let names: Vec<TableName> = tables.iter().map(|table| table.name.clone()).collect();
     let estimates = inspect::row_estimates(session, &names).await?;
     let row = |(name, rows_estimate)| CopyRow::started(name, rows_estimate);
@@ -411,7 +411,7 @@ fn plan((at, row): (usize, &CopyRow)) -> CopyPlan {
     }
 }
 
-fn table_items(tables: &[TableSchema]) -> Vec<Item> {
+fn table_items(tables: &[SourceTable]) -> Vec<Item> {
     tables
         .iter()
         .enumerate()
@@ -550,20 +550,22 @@ async fn check_purged(session: &mut Session, applied: &TransactionSet) -> Result
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::ColumnKind;
+    use peer_schema::table::{ColumnKind, TableSchema};
 
     use super::*;
 
     #[test]
     fn only_partly_copied_keyless_table_restarts() {
-        let keyed = TableSchema {
+        let keyed = SourceTable::from(TableSchema {
             name: TableName::new("s", "keyed"),
             ..table_of(vec![ColumnKind::Year], 1)
-        };
-        let keyless = |name: &str| TableSchema {
-            name: TableName::new("s", name),
-            key: None,
-            ..keyed.clone()
+        });
+        let keyless = |name: &str| {
+            SourceTable::from(TableSchema {
+                name: TableName::new("s", name),
+                key: None,
+                ..TableSchema::clone(&keyed)
+            })
         };
         let tables = [keyed.clone(), keyless("untouched"), keyless("begun"), keyless("done")];
         let row = |name: &str, rows, is_done| CopyRow {

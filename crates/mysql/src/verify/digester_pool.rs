@@ -7,14 +7,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::verify::compared_table::ComparedTable;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use peer_replication::ddl::mask_guard;
 use peer_replication::diagnostic::ErrorCode;
 use peer_replication::scope::SourcePolicy;
 use peer_replication::verify::outline::TableOutline;
+use peer_replication::verify::{DigestOptions, DigestedTable};
 use peer_replication::verify::{RowsRequest, RowsResponse, TableSummary};
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use tokio::time::{Instant, sleep};
 
 use crate::connector::Database;
@@ -62,13 +64,14 @@ pub(crate) struct PooledDigester {
 }
 
 impl PooledDigester {
-    fn new(spec: &Database, mut reader: ChunkReader, table: &TableSchema) -> Result<Self, Error> {
+    fn new(spec: &Database, mut reader: ChunkReader, table: ComparedTable, options: DigestOptions) -> Result<Self, Error> {
         if !reader.session().allowed_schemas().allows(&table.name.schema) {
             return Err(credentials::forbidden_schema(spec, &table.name.schema));
         }
+        let keys = credentials::mask_keys(spec, table.source())?;
         Ok(Self {
             spec: spec.clone(),
-            digester: RowDigester::new(reader, table.clone(), &credentials::mask_keys(spec, [table])?)?,
+            digester: RowDigester::new(reader, table, options, &keys)?,
         })
     }
 
@@ -86,15 +89,17 @@ impl DigesterPool {
         &self,
         source: &Database,
         policy: &SourcePolicy,
-        table: &TableSchema,
+        table: &Arc<SourceTable>,
         rows: &RowsRequest,
     ) -> Result<(), Error> {
         let tables = match rows {
             RowsRequest::Outline | RowsRequest::KeyOrder => return Ok(()),
             RowsRequest::Summaries(tables) => &tables[..],
-            _ => std::slice::from_ref(table),
+            _ => std::slice::from_ref(&**table),
         };
-        let mut lent = self.acquire(source, table).await?;
+        let mut lent = self
+            .acquire(source, ComparedTable::Source(Arc::clone(table)), DigestOptions::default())
+            .await?;
         for table in tables {
             if let Some(withheld) = clearance::examine(lent.digester.session(), policy, table, true).await? {
                 let mut fault = withheld.error().diagnostic();
@@ -116,17 +121,18 @@ impl DigesterPool {
     pub fn answer<'a>(
         &'a self,
         spec: &'a Database,
-        table: &'a TableSchema,
+        DigestedTable { table, options }: &'a DigestedTable,
         rows: &'a RowsRequest,
     ) -> BoxFuture<'a, Result<RowsResponse, Error>> {
         Box::pin(async move {
             if let RowsRequest::Summaries(tables) = rows {
+                let tables = tables.iter().map(|table| ComparedTable::Source(Arc::new(table.clone())));
                 return Ok(RowsResponse {
-                    summaries: self.summarize(spec, tables).await?,
+                    summaries: self.summarize(spec, &tables.collect::<Vec<_>>()).await?,
                     ..RowsResponse::default()
                 });
             }
-            let mut lent = self.acquire(spec, table).await?;
+            let mut lent = self.acquire(spec, ComparedTable::Source(Arc::clone(table)), *options).await?;
             let mut answer = lent.digester.answer(rows).await?;
             let has_values = !matches!(rows, RowsRequest::Outline | RowsRequest::KeyOrder);
             if has_values && !table.transforms().mask.is_empty() {
@@ -143,12 +149,12 @@ impl DigesterPool {
     ///
     /// # Errors
     /// Same as [`RowDigester::answer`].
-    pub(crate) async fn summarize(&self, spec: &Database, tables: &[TableSchema]) -> Result<Vec<TableSummary>, Error> {
+    pub(crate) async fn summarize(&self, spec: &Database, tables: &[ComparedTable]) -> Result<Vec<TableSummary>, Error> {
         let Some(first) = tables.first() else { return Ok(Vec::new()) };
-        let mut lent = self.acquire(spec, first).await?;
+        let mut lent = self.acquire(spec, first.clone(), DigestOptions::default()).await?;
         let mut digests = Vec::new();
         for table in tables {
-            lent = PooledDigester::new(spec, lent.digester.into_reader(), table)?;
+            lent = PooledDigester::new(spec, lent.digester.into_reader(), table.clone(), DigestOptions::default())?;
             digests.push(lent.digester.small_table().await?);
         }
         let session = lent.digester.session();
@@ -170,7 +176,12 @@ impl DigesterPool {
     ///
     /// # Errors
     /// The database cannot be reached.
-    pub(crate) async fn acquire(&self, spec: &Database, table: &TableSchema) -> Result<PooledDigester, Error> {
+    pub(crate) async fn acquire(
+        &self,
+        spec: &Database,
+        table: ComparedTable,
+        options: DigestOptions,
+    ) -> Result<PooledDigester, Error> {
         let mut idle = self.take(spec);
         if let Some(known) = &mut idle
             && known.since.elapsed() > IDLE_CERTAIN
@@ -183,7 +194,7 @@ impl DigesterPool {
             Some(known) => known.reader,
             None => ChunkReader::open(spec).await?,
         };
-        PooledDigester::new(spec, reader, table)
+        PooledDigester::new(spec, reader, table, options)
     }
 
     /// Returns a connection to the pool, or closes it if the pool is full. Do not call this after an error, because a reply may

@@ -1,6 +1,7 @@
 //! `peer verify`: computes row digests on both servers, compares them and repairs differences. The decisions are in
 //! `peer_replication::verify`.
 
+mod compared_table;
 pub mod comparison;
 mod digester_pool;
 pub mod export;

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use crate::verify::compared_table::ComparedTable;
 use mysql_async::Value;
 use peer_replication::resync::RowHasher;
 use peer_replication::scope::Projection;
 use peer_replication::verify::{ROWS_MAX, RowDigest, RowsDigest};
 use peer_schema::row::key::key_of;
 use peer_schema::row::{Key, Row, RowError};
-use peer_schema::table::TableSchema;
 use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
@@ -22,7 +22,7 @@ use crate::{schema::canonical, unix_us};
 /// The rows of one side that a query selects.
 pub(super) struct ProjectedRows<'a> {
     pub reader: &'a mut ChunkReader,
-    pub table: &'a TableSchema,
+    pub table: &'a ComparedTable,
     /// `None` if the rows already have the target's form.
     pub projection: Option<&'a Projection>,
     /// The query from FROM onward.
@@ -42,11 +42,9 @@ impl ProjectedRows<'_> {
 
     /// Returns the digest of each row; for a keyless table, of each group of identical rows. `buckets` limits the result to these.
     pub(super) async fn rows(self, buckets: Option<&[Key]>) -> Result<Vec<RowDigest>, Error> {
-        let is_source = self.table.transforms().changes_columns();
-        let table = if is_source {
-            self.table.owned_part(None)
-        } else {
-            self.table.clone()
+        let table = match self.table {
+            ComparedTable::Source(source) => source.owned_part(None).table,
+            ComparedTable::Target(part) => part.table.clone(),
         };
         let hasher = RowHasher::new(&table, 0);
         let rows_max = if table.key.is_some() { ROWS_MAX } else { GROUPS_MAX };
@@ -98,7 +96,7 @@ impl ProjectedRows<'_> {
     /// Passes each row and its digest to `visit`, until it returns false. Starts again if the read yields to other sessions.
     async fn fold<T: Default>(self, visit: impl Fn(&mut T, u64, Row) -> Result<bool, RowError>) -> Result<T, Error> {
         let flavor = self.reader.session().flavor();
-        let sql = if self.table.transforms().changes_columns() {
+        let sql = if self.table.source().is_some() {
             canonical::select_rows(self.table, flavor, &self.rest)
         } else {
             format!("SELECT {} {}", canonical::select_stored(self.table, flavor), self.rest)

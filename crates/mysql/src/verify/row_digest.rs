@@ -5,14 +5,18 @@
 
 use std::sync::Arc;
 
+use crate::verify::compared_table::ComparedTable;
 use data_encoding::HEXLOWER;
 use itertools::Itertools;
 use peer_replication::scope::{MaskKeys, Projection};
 use peer_replication::verify::outline::TableOutline;
-use peer_replication::verify::{ROWS_MAX, RangeDigest, RowDigest, RowsDigest, RowsRequest, RowsResponse, query_timeout};
+use peer_replication::verify::{
+    DigestOptions, ROWS_MAX, RangeDigest, RowDigest, RowsDigest, RowsRequest, RowsResponse, query_timeout,
+};
 use peer_schema::quote;
 use peer_schema::row::key::key_of;
 use peer_schema::row::{Key, Row, RowLayout};
+use peer_schema::table::ReadTable as _;
 use peer_schema::table::{Column, ColumnKind, TableSchema};
 use tokio::time::{Instant, sleep};
 
@@ -36,7 +40,8 @@ const RANGE_BYTES_MAX: u64 = 8 << 20;
 #[derive(Debug)]
 pub(crate) struct RowDigester {
     reader: ChunkReader,
-    table: Arc<TableSchema>,
+    table: Arc<ComparedTable>,
+    options: DigestOptions,
     projection: Option<Projection>,
     /// The SQL for a row's digest; `None` if the table is transformed, so that the peer digests its rows.
     digest: Option<String>,
@@ -44,21 +49,32 @@ pub(crate) struct RowDigester {
 }
 
 impl RowDigester {
-    /// Creates a digester on a connection to one side. For the source, `table` is the source's definition including its mapping.
-    /// For the target, it is the result of `owned_part`.
+    /// Creates a digester on a connection to one side.
     ///
     /// # Errors
     /// The mapping does not fit the table, or `keys` are not those of its masks.
-    pub(crate) fn new(mut reader: ChunkReader, table: TableSchema, keys: &MaskKeys) -> Result<Self, Error> {
+    pub(crate) fn new(
+        mut reader: ChunkReader,
+        table: ComparedTable,
+        options: DigestOptions,
+        keys: &MaskKeys,
+    ) -> Result<Self, Error> {
         let flavor = reader.session().flavor();
-        keys.require_same(&table).map_err(Error::refused)?;
+        let projection = match table.source() {
+            Some(source) => {
+                keys.require_same(source).map_err(Error::refused)?;
+                Projection::new(source, keys).map_err(|reason| Error::bad_row(&table.name, reason))?
+            }
+            None => None,
+        };
         let is_transformed = !table.on_target().roles.is_empty();
         Ok(Self {
             flavor,
             reader,
-            projection: Projection::new(&table, keys).map_err(|reason| Error::bad_row(&table.name, reason))?,
+            projection,
+            options,
             // Use `SHA2()`, because MySQL 9.6 removed `MD5()` and `SHA1()`.
-            digest: (!is_transformed).then(|| format!("SHA2({}, 256)", row_text(&table, flavor, ValueHash::Sha256))),
+            digest: (!is_transformed).then(|| format!("SHA2({}, 256)", row_text(&table, options, flavor, ValueHash::Sha256))),
             table: Arc::new(table),
         })
     }
@@ -199,10 +215,10 @@ impl RowDigester {
         let Some(digest) = &self.digest else {
             return self.projected(&range)?.digest().await;
         };
-        let sum = if self.table.state.uses_checksums {
+        let sum = if self.options.uses_checksums {
             // CRC-32 is linear, so values that are exchanged between two rows would often leave the sum unchanged. Hashing its decimal
             // digits prevents that.
-            let text = row_text(&self.table, self.flavor, ValueHash::Crc32);
+            let text = row_text(&self.table, self.options, self.flavor, ValueHash::Crc32);
             format!("CAST(SUM(CRC32(CRC32({text}))) AS CHAR)")
         } else {
             sum_of(digest)
@@ -524,9 +540,9 @@ impl ValueHash {
 
 /// Returns an expression that concatenates all stored, replicated columns, so that the result changes if any column changes. The
 /// result contains the string lengths, the values, and a marker for each NULL.
-fn row_text(table: &TableSchema, flavor: Flavor, hash: ValueHash) -> String {
+fn row_text(table: &ComparedTable, options: DigestOptions, flavor: Flavor, hash: ValueHash) -> String {
     let target = table.on_target();
-    let chosen = table.map.as_ref().map_or(&[][..], |map| &map.columns);
+    let chosen = table.mapping().map_or(&[][..], |map| &map.columns);
     let name = |at: usize| chosen.get(at).map_or(at, |mapped| mapped.at);
     let travels = (0..target.columns.len()).filter(|at| target.is_stored(*at));
     let columns: Vec<&Column> = travels.map(|at| &table.columns[name(at)]).collect();
@@ -543,7 +559,7 @@ fn row_text(table: &TableSchema, flavor: Flavor, hash: ValueHash) -> String {
         .map(|column| format!("LENGTH({})", quote::identifier(&column.name)));
     let values = columns
         .iter()
-        .map(|column| value_text(column, flavor, hash, table.state.ignores_zero_fractions));
+        .map(|column| value_text(column, flavor, hash, options.ignores_zero_fractions));
     let nulls = columns.iter().filter(|column| column.is_nullable).enumerate();
     let nulls = nulls.map(|(bit, column)| match bit % 60 {
         0 => format!("({} IS NULL)", quote::identifier(&column.name)),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use peer_replication::apply::{GroupTable, RowCheck, mark_deleted};
 use peer_replication::verify::ColumnDifference;
 use peer_schema::row::{Change, Row};
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TargetTable};
 
 use crate::error::Error;
 use crate::flavor::Flavor;
@@ -21,7 +21,7 @@ pub(crate) struct RepairSql(TableSql);
 
 impl RepairSql {
     /// `table` is the table as the target has it.
-    pub(crate) fn new(table: TableSchema, flavor: Flavor) -> Self {
+    pub(crate) fn new(table: TargetTable, flavor: Flavor) -> Self {
         Self(TableSql::new(Arc::new(GroupTable::new(table))).on_server(flavor))
     }
 

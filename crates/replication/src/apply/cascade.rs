@@ -10,7 +10,7 @@ use peer_schema::definition::{DataType, ForeignKey, ReferenceAction};
 use peer_schema::row::{Change, Row, RowError};
 use peer_schema::sql::name::{TableName, is_same_name};
 use peer_schema::table::target_table::staging_name;
-use peer_schema::table::{Column, ColumnKind, SchemaId, Storage, TableAttributes, TableKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, SchemaId, Storage, TableAttributes, TableKind, TargetTable};
 
 use crate::apply::group_tables::{GroupTable, GroupTables};
 use crate::apply::net_effect::TableEffect;
@@ -285,7 +285,7 @@ impl Reference {
 }
 
 /// Returns the pad character and the declared length of a fixed-length string column.
-fn padding(table: &TableSchema, at: usize) -> Option<(&'static [u8], usize)> {
+fn padding(table: &TargetTable, at: usize) -> Option<(&'static [u8], usize)> {
     let Column { name, kind, charset, .. } = &table.columns[at];
     let DataType::Char(length) = table.definition.column(name)?.data_type else {
         return None;
@@ -382,6 +382,7 @@ impl CascadeStep<'_> {
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::parsed;
+    use peer_schema::table::TableSchema;
 
     use super::*;
 
@@ -389,7 +390,7 @@ mod tests {
     const CASCADE: &str = "FOREIGN KEY (b) REFERENCES t0 (a) ON DELETE CASCADE ON UPDATE CASCADE";
     const SET_NULL: &str = "FOREIGN KEY (b) REFERENCES t0 (a) ON DELETE SET NULL";
 
-    fn table(number: usize, keys: &[&str]) -> TableSchema {
+    fn table(number: usize, keys: &[&str]) -> TargetTable {
         let keys: Vec<String> = (0..)
             .zip(keys)
             .map(|(at, key)| format!(", CONSTRAINT k{number}{at} {key}"))
@@ -398,7 +399,10 @@ mod tests {
             "CREATE TABLE t{number} (a varchar(9), b varchar(9), c char(3), KEY a (a, b), KEY b (b){}) DEFAULT CHARSET=latin1",
             keys.concat()
         );
-        TableSchema::defined(TableName::new("s", format!("t{number}")), (*parsed(&sql)).clone())
+        TargetTable::from(TableSchema::defined(
+            TableName::new("s", format!("t{number}")),
+            (*parsed(&sql)).clone(),
+        ))
     }
 
     /// Builds the tables `t0`, `t1` and so on, each with these foreign keys.
@@ -549,9 +553,8 @@ mod tests {
     #[test]
     fn staging_tables_take_the_place_of_live_tables() {
         let mut all = GroupTables::default();
-        for (id, mut table) in (0..).zip([table(0, &[]), table(1, &[CASCADE])]) {
-            table.state.is_staged = true;
-            all.set(SchemaId(id), table.on_target().into_owned());
+        for (id, table) in (0..).zip([table(0, &[]), table(1, &[CASCADE])]) {
+            all.set(SchemaId(id), table.staging_table());
         }
         let staging = staging_name(&TableName::new("s", "t1"));
         assert_eq!(plan(&CascadeKeys::new(&all, HashMap::new()), &deleted()), [staging.table]);

@@ -172,7 +172,7 @@ mod tests {
 
     fn winner(source: &RowVersion, target: &RowVersion) -> OnConflict {
         let column = Column::new("stamp", ColumnKind::TINYINT_UNSIGNED);
-        let table = GroupTable::new(TableSchema::new(TableName::new("s", "t"), vec![column], 0));
+        let table = GroupTable::new(TableSchema::new(TableName::new("s", "t"), vec![column], 0).into());
         resolve(OnConflict::Newest, Some("Stamp"), &table, source, target).outcome
     }
 

@@ -80,7 +80,7 @@ pub fn schedule(
 /// effect may free a unique value, or may free a key that equals a different key under the column's collation.
 fn is_confined_to_keys(effect: &TableEffect, table: &GroupTable) -> Result<bool, RowError> {
     let schema = &table.schema;
-    if schema.map.as_ref().is_some_and(|map| map.merge) || !effect.in_order.is_empty() {
+    if !effect.in_order.is_empty() {
         return Ok(false);
     }
     if !schema.has_secondary_unique && KeyOrder::of(schema) == KeyOrder::Rust {
@@ -140,7 +140,7 @@ fn split<'a>(
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::{row, table_with_key};
-    use peer_schema::table::{SchemaId, TableSchema};
+    use peer_schema::table::{SchemaId, TableSchema, TargetTable};
 
     use super::*;
 
@@ -167,11 +167,17 @@ mod tests {
         Change::Delete { table, before }
     }
 
-    fn after(table: &TableSchema, earlier: TableEffect, later: &TableEffect) -> Schedule {
+    fn after(table: &TargetTable, earlier: TableEffect, later: &TableEffect) -> Schedule {
         let mut tables = GroupTables::default();
         tables.set(SchemaId(0), table.clone());
         let name = TableName::new("s", "other");
-        tables.set(SchemaId(1), TableSchema { name, ..table.clone() });
+        tables.set(
+            SchemaId(1),
+            TargetTable::from(TableSchema {
+                name,
+                ..TableSchema::clone(table)
+            }),
+        );
         let (_, in_flight) = schedule(&[earlier], &tables, &[]).unwrap();
         schedule(std::slice::from_ref(later), &tables, &[&in_flight]).unwrap().0
     }
@@ -179,7 +185,7 @@ mod tests {
     #[test]
     fn only_overlapping_rows_wait() {
         let found = after(
-            &table_with_key(),
+            &table_with_key().into(),
             effect(&[1], &[2], &[3]),
             &effect(&[2, 4], &[3, 5], &[1, 6]),
         );
@@ -189,10 +195,10 @@ mod tests {
 
     #[test]
     fn insert_waits_for_possible_unique_conflict() {
-        let table = TableSchema {
+        let table = TargetTable::from(TableSchema {
             has_secondary_unique: true,
             ..table_with_key()
-        };
+        });
         let inserting = effect(&[], &[], &[9]);
         assert!(after(&table, effect(&[1], &[], &[]), &inserting).early.is_empty());
         assert!(after(&table, effect(&[], &[1], &[]), &inserting).early.is_empty());
@@ -202,10 +208,10 @@ mod tests {
 
     #[test]
     fn without_a_key_only_inserts_are_independent() {
-        let table = TableSchema {
+        let table = TargetTable::from(TableSchema {
             key: None,
             ..table_with_key()
-        };
+        });
         let inserting = effect(&[], &[], &[1]);
         assert!(after(&table, inserting.clone(), &inserting).late.is_empty());
         assert!(after(&table, in_order(delete(1)), &inserting).early.is_empty());
@@ -214,7 +220,7 @@ mod tests {
 
     #[test]
     fn cascade_is_barrier_for_all_tables() {
-        let table = table_with_key();
+        let table = TargetTable::from(table_with_key());
         let cascade = in_order(Change::Cascade(Box::new(delete(1))));
         let other = TableEffect {
             table: SchemaId(1),

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use peer_schema::row::Change;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TargetTable};
 
 use crate::apply::change_tally::ChangeTally;
 use crate::apply::group_tables::GroupTables;
@@ -127,7 +127,7 @@ impl Grouper {
     }
 
     /// Defines a table for the parts that follow.
-    pub fn set_table(&mut self, id: SchemaId, table: TableSchema) {
+    pub fn set_table(&mut self, id: SchemaId, table: TargetTable) {
         self.tables.set(id, table);
     }
 
@@ -297,7 +297,7 @@ mod tests {
             transactions: 2,
             bytes: 1 << 20,
         });
-        grouper.set_table(SchemaId(0), table_with_key());
+        grouper.set_table(SchemaId(0), table_with_key().into());
         grouper
     }
 

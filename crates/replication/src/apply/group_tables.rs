@@ -6,12 +6,12 @@ use std::sync::Arc;
 use peer_schema::row::auto_increment::counter_column;
 use peer_schema::row::{Change, Row, RowError, RowLayout};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TargetTable};
 
 /// A table's definition and row layout, as groups need them. Shared and immutable.
 #[derive(Debug)]
 pub struct GroupTable {
-    pub schema: TableSchema,
+    pub schema: TargetTable,
     pub layout: RowLayout,
     /// The AUTO_INCREMENT column; `None` if there is none.
     pub counted: Option<usize>,
@@ -20,7 +20,7 @@ pub struct GroupTable {
 }
 
 impl GroupTable {
-    pub fn new(schema: TableSchema) -> Self {
+    pub fn new(schema: TargetTable) -> Self {
         Self {
             layout: RowLayout::new(&schema),
             counted: counter_column(&schema),
@@ -43,7 +43,7 @@ impl GroupTable {
 
 /// Returns the columns on which secondary unique keys depend. Returns all columns if a unique key covers a generated column,
 /// or if a unique key exists only on the target and is therefore missing from the definition.
-fn unique_columns(table: &TableSchema) -> Vec<usize> {
+fn unique_columns(table: &TargetTable) -> Vec<usize> {
     if !table.has_secondary_unique {
         return Vec::new();
     }
@@ -74,7 +74,7 @@ pub struct GroupTables {
 
 impl GroupTables {
     /// Registers `schema` as the definition of table `id`, replacing any earlier definition.
-    pub fn set(&mut self, id: SchemaId, schema: TableSchema) {
+    pub fn set(&mut self, id: SchemaId, schema: TargetTable) {
         let is_replaced = self.remove(id);
         let name = schema.name.clone();
         self.by_name.entry(name.clone()).or_default().insert(id);

@@ -401,16 +401,16 @@ pub(crate) mod tests {
     use std::collections::BTreeMap;
 
     use peer_schema::fixtures::{row, table_with_key};
-    use peer_schema::table::TableSchema;
+    use peer_schema::table::{TableSchema, TargetTable};
     use proptest::prelude::*;
 
     use super::*;
 
     fn fold(changes: &[Change]) -> TableEffect {
-        fold_of(&tables_of(table_with_key()), changes)
+        fold_of(&tables_of(table_with_key().into()), changes)
     }
 
-    fn tables_of(table: TableSchema) -> GroupTables {
+    fn tables_of(table: TargetTable) -> GroupTables {
         let mut tables = GroupTables::default();
         tables.set(SchemaId(0), table);
         tables
@@ -455,12 +455,12 @@ pub(crate) mod tests {
     #[test]
     fn transient_row_still_advances_auto_increment() {
         let passing = |changes: &[Change]| {
-            let table = TableSchema {
+            let table = TargetTable::from(TableSchema {
                 definition: peer_schema::fixtures::parsed(
                     "CREATE TABLE `t` (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `v` int NOT NULL\n) ENGINE=InnoDB",
                 ),
                 ..table_with_key()
-            };
+            });
             fold_of(&tables_of(table), changes).passing
         };
         let came_and_went = [
@@ -497,7 +497,7 @@ pub(crate) mod tests {
 
     #[test]
     fn two_inserts_of_one_key_are_refused() {
-        let tables = tables_of(table_with_key());
+        let tables = tables_of(table_with_key().into());
         let mut effect = NetEffect::default();
         effect.push(&tables, insert(1, 1)).unwrap();
         assert!(matches!(
@@ -508,10 +508,10 @@ pub(crate) mod tests {
 
     #[test]
     fn keyless_table_keeps_source_order() {
-        let tables = tables_of(TableSchema {
+        let tables = tables_of(TargetTable::from(TableSchema {
             key: None,
             ..table_with_key()
-        });
+        }));
         let changes = [insert(1, 1), insert(1, 1), delete(1, 1), insert(2, 1)];
         let effect = fold_of(&tables, &changes);
         assert_eq!(effect.inserts, [row(1, 1), row(1, 1)]);
@@ -520,12 +520,12 @@ pub(crate) mod tests {
 
     #[test]
     fn cascading_change_is_folding_barrier() {
-        let mut tables = tables_of(table_with_key());
+        let mut tables = tables_of(table_with_key().into());
         let child = TableName::new("s", "child");
-        let of_child = TableSchema {
+        let of_child = TargetTable::from(TableSchema {
             name: child,
             ..table_with_key()
-        };
+        });
         tables.set(SchemaId(1), of_child);
         let in_child = |id| Change::Insert {
             table: SchemaId(1),
@@ -577,7 +577,7 @@ pub(crate) mod tests {
         }
     }
 
-    fn fold_images(table: TableSchema, changes: &[Change]) -> TableEffect {
+    fn fold_images(table: TargetTable, changes: &[Change]) -> TableEffect {
         let mut tables = tables_of(table);
         tables.set_folded(&[SchemaId(0)]);
         fold_of(&tables, changes)
@@ -585,7 +585,7 @@ pub(crate) mod tests {
 
     #[test]
     fn partial_images_are_overlaid() {
-        let folded = |changes: &[Change]| fold_images(table_with_key(), changes);
+        let folded = |changes: &[Change]| fold_images(table_with_key().into(), changes);
         assert_eq!(folded(&[insert(1, 1), partial(Some(2))]).inserts, [row(1, 2)]);
         assert!(folded(&[insert(1, 1), partial(Some(2)), partial(None)]).is_empty());
         assert_eq!(folded(&[partial(Some(1)), partial(None)]).partials, [(image(None), None)]);
@@ -606,10 +606,10 @@ pub(crate) mod tests {
 
     #[test]
     fn partial_images_with_unique_key_keep_source_order() {
-        let table = TableSchema {
+        let table = TargetTable::from(TableSchema {
             has_secondary_unique: true,
             ..table_with_key()
-        };
+        });
         assert_eq!(fold_images(table, &[partial(Some(1))]).in_order, [partial(Some(1))]);
     }
 

@@ -164,7 +164,7 @@ pub fn slices(mut effect: TableEffect, table: &GroupTable) -> Result<Vec<TableEf
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::{row, table_with_key};
-    use peer_schema::table::{SchemaId, TableSchema};
+    use peer_schema::table::{SchemaId, TableSchema, TargetTable};
 
     use super::*;
 
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn independent_rows_are_sliced_by_key() {
-        let slices = slices(mixed_effect(), &GroupTable::new(table_with_key())).unwrap();
+        let slices = slices(mixed_effect(), &GroupTable::new(table_with_key().into())).unwrap();
         assert_eq!(slices.iter().map(TableEffect::rows).collect::<Vec<_>>(), [SLICE_ROWS; 3]);
         assert_eq!(slices[1].inserts[0], row(32, 0));
         assert_eq!(slices[1].deletes[0], row(33, 0));
@@ -226,10 +226,10 @@ mod tests {
 
     #[test]
     fn unique_values_are_freed_before_they_are_taken() {
-        let table = GroupTable::new(TableSchema {
+        let table = GroupTable::new(TargetTable::from(TableSchema {
             has_secondary_unique: true,
             ..table_with_key()
-        });
+        }));
         let mut effect = mixed_effect();
         effect.updates.extend((100..200).map(|id| (row(id, 0), row(id, id))));
         effect.in_order.push(Change::Delete {

@@ -126,7 +126,7 @@ fn reason_of(change: &Change, first: &Change, table: &GroupTable) -> Option<Reas
 mod tests {
     use peer_schema::fixtures::{row, table_with_key};
     use peer_schema::row::image::PartialRow;
-    use peer_schema::table::{SchemaId, TableSchema};
+    use peer_schema::table::{SchemaId, TableSchema, TargetTable};
 
     use super::*;
     use crate::apply::group::{GroupLimits, Grouper};
@@ -139,11 +139,11 @@ mod tests {
             transactions: 9,
             bytes: 1 << 20,
         });
-        grouper.set_table(SchemaId(0), table_with_key());
-        let mut log = TableSchema {
+        grouper.set_table(SchemaId(0), table_with_key().into());
+        let mut log = TargetTable::from(TableSchema {
             key: None,
             ..table_with_key()
-        };
+        });
         log.name.table = "log".into();
         grouper.set_table(SchemaId(1), log);
         grouper

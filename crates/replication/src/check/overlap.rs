@@ -8,7 +8,7 @@ use std::collections::HashSet;
 
 use itertools::Itertools;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use serde::{Deserialize, Serialize};
 
 use crate::check::finding::Check;
@@ -53,7 +53,7 @@ impl JobTableInfo {
         }
     }
 
-    pub fn from_table(table: &TableSchema) -> Self {
+    pub fn from_table(table: &SourceTable) -> Self {
         let target = table.on_target();
         Self {
             source: table.name.clone(),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use peer_schema::definition::TableDefinition;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, RowKey, TableKind, TableSchema};
+use peer_schema::table::{Column, RowKey, TableKind, TableSchema, TargetTable};
 use serde::{Deserialize, Serialize};
 
 use crate::check::catalog::SourceCatalog;
@@ -238,18 +238,18 @@ pub struct TableFacts {
 
 impl TableFacts {
     /// Returns the table's schema on the target, without its default values.
-    pub fn on_target(&self) -> TableSchema {
+    pub fn on_target(&self) -> TargetTable {
         let ordinal = |name: &String| self.columns.iter().position(|column| column.name.to_lowercase() == *name);
         let columns = self.key.iter().filter_map(ordinal).collect();
         let index = self.definition.as_ref().and_then(TableDefinition::row_key);
-        TableSchema {
+        TargetTable::from(TableSchema {
             key: self.has_key.then(|| RowKey {
                 index: index.map_or("PRIMARY", |index| &index.name).into(),
                 columns,
             }),
             definition: self.definition.clone().unwrap_or_default().into(),
             ..TableSchema::new(self.target.clone(), self.columns.clone(), 0)
-        }
+        })
     }
 }
 

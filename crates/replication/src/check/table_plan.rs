@@ -3,7 +3,7 @@
 //! Built by a peer that can reach the source (`peer_mysql::stages::prerequisites`), and sent as JSON to the peer that runs the
 //! command.
 
-use peer_schema::table::{ColumnRole, Mask, TableAttributes, TableKind, TableSchema, TargetColumn, TargetRole};
+use peer_schema::table::{ColumnRole, Mask, SourceTable, TableAttributes, TableKind, TargetColumn, TargetRole};
 use serde::{Deserialize, Serialize};
 
 use crate::check::overlap::JobTableInfo;
@@ -80,7 +80,7 @@ impl TablesPlan {
 }
 
 impl TablePlan {
-    pub fn new(table: &TableSchema, target: TargetRole, rows_estimate: Option<u64>) -> Self {
+    pub fn new(table: &SourceTable, target: TargetRole, rows_estimate: Option<u64>) -> Self {
         let map = table.map.as_ref();
         let columns = map
             .into_iter()

@@ -3,7 +3,7 @@
 use peer_schema::definition::compare::{Likeness, have_same_partitions, index_likeness, matching_check};
 use peer_schema::definition::{Index, TableChange, TableDefinition};
 use peer_schema::sql::name::has_name;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 /// The names of what only the target has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub(crate) struct ForeignParts {
 
 impl ForeignParts {
     /// `current` is the target table's real definition. `given` holds the definitions that the job has given it, or is about to.
-    pub(crate) fn new(table: &TableSchema, current: &TableDefinition, given: &[&TableDefinition]) -> Self {
+    pub(crate) fn new(table: &SourceTable, current: &TableDefinition, given: &[&TableDefinition]) -> Self {
         let contract = table.contract();
         let is_foreign = |name: &String| {
             !has_name(&contract.history().retired_columns, name) && given.iter().all(|given| given.column(name).is_none())

@@ -57,6 +57,18 @@ impl RowSet {
         }
     }
 
+    /// Returns the rows that will be in this set once `columns` have been set in the rows `marked`.
+    pub(crate) fn before_marking(self, marked: &Self, columns: &[String]) -> Self {
+        let each = |sets: Vec<Self>| sets.into_iter().map(|set| set.before_marking(marked, columns)).collect();
+        match self {
+            Self::IsNull(ref column) if columns.contains(column) => self.and(marked.clone().complement()),
+            Self::Complement(set) => set.before_marking(marked, columns).complement(),
+            Self::Intersection(sets) => Self::Intersection(each(sets)),
+            Self::Union(sets) => Self::Union(each(sets)),
+            other => other,
+        }
+    }
+
     /// Returns a condition that needs no parentheses as an operand.
     pub fn sql(&self) -> String {
         let join = |sets: &[Self], operator: &str| format!("({})", sets.iter().map(Self::sql).join(operator));

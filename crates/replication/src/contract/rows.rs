@@ -4,7 +4,7 @@ use peer_schema::definition::{ChangeIntent, TableDefinition};
 use peer_schema::filter::RowFilter;
 use peer_schema::table::compatibility::can_store;
 use peer_schema::table::{
-    ColumnRole, DeletedRows, ResyncCommand, RowKind, RowProvenance, TableAttributes, TableSchema, TargetRole,
+    ColumnRole, DeletedRows, ResyncCommand, RowKind, RowProvenance, SourceTable, TableAttributes, TableSchema, TargetRole,
 };
 
 use crate::contract::row_set::RowSet;
@@ -12,11 +12,11 @@ use crate::contract::row_set::RowSet;
 /// Returns the rows that the job may have written to `current`, the real table; `None` if that table lacks a column of the boundary.
 /// The rows of an earlier rule are left to any of `shards` that has taken them over.
 pub(crate) fn owned_rows<'a>(
-    table: &TableSchema,
+    table: &SourceTable,
     current: &TableDefinition,
-    shards: impl Iterator<Item = &'a TableSchema>,
+    shards: impl Iterator<Item = &'a SourceTable>,
 ) -> Option<RowSet> {
-    let within = |table: &TableSchema, boundary: Option<&str>| {
+    let within = |table: &SourceTable, boundary: Option<&str>| {
         let Some(boundary) = boundary else {
             return Some(RowSet::All);
         };
@@ -46,7 +46,7 @@ pub enum SurplusRows {
     Unconfirmed,
 }
 
-pub fn surplus_rows(table: &TableSchema) -> SurplusRows {
+pub fn surplus_rows(table: &SourceTable) -> SurplusRows {
     match TableAttributes::of(table).surplus_rows() {
         DeletedRows::Kept => SurplusRows::Kept,
         _ if table.contract().history().provenance == RowProvenance::Unconfirmed => SurplusRows::Unconfirmed,
@@ -56,7 +56,7 @@ pub fn surplus_rows(table: &TableSchema) -> SurplusRows {
 }
 
 /// Whether the table's rule lets the target repeat a cascade. The target cannot give the affected rows a commit time.
-pub fn repeats_cascades(table: &TableSchema) -> bool {
+pub fn repeats_cascades(table: &SourceTable) -> bool {
     TableAttributes::from_rule(table, TargetRole::Replica).mirrors_source()
         && table
             .transforms()
@@ -66,29 +66,29 @@ pub fn repeats_cascades(table: &TableSchema) -> bool {
 
 /// Whether a row outside the boundary can have the key of one of the source's rows, and yet belong to someone else. In two-way
 /// replication, such a row is a version of the same row.
-pub fn is_bounded_by_condition(table: &TableSchema) -> bool {
+pub fn is_bounded_by_condition(table: &SourceTable) -> bool {
     let contract = table.contract();
     contract.boundary().is_some() && contract.target() == TargetRole::Replica && table.transforms().origin_filter().is_none()
 }
 
 /// Whether only its key shows that a row is the job's, because the table is shared with writers that have no boundary.
-pub fn owns_rows_by_key(table: &TableSchema) -> bool {
+pub fn owns_rows_by_key(table: &SourceTable) -> bool {
     let contract = table.contract();
     contract.history().provenance == RowProvenance::Mixed && contract.target() == TargetRole::Replica
 }
 
 /// Whether a resynchronization must stop at a row outside the boundary that has the key of one of the source's rows.
-pub fn protects_outside_rows(table: &TableSchema) -> bool {
+pub fn protects_outside_rows(table: &SourceTable) -> bool {
     is_bounded_by_condition(table) && table.state.resync_command != Some(ResyncCommand::Explicit)
 }
 
 /// Returns the first kind of change that the job skips, and that a resynchronization would apply after all.
-pub fn skipped_writes(table: &TableSchema) -> Option<RowKind> {
+pub fn skipped_writes(table: &SourceTable) -> Option<RowKind> {
     table.map.as_ref()?.skip.iter().copied().find(|kind| *kind != RowKind::Delete)
 }
 
 /// Returns why a source table's `where` may select other rows after a change; `None` if it selects the same.
-pub fn changed_filter(before: &TableSchema, after: &TableSchema, intent: &ChangeIntent) -> Option<String> {
+pub fn changed_filter(before: &SourceTable, after: &SourceTable, intent: &ChangeIntent) -> Option<String> {
     let filter = RowFilter::new(before.map.as_ref()?.filter.as_ref()?, before).ok()?;
     let is_changed = |at: &usize| {
         let old = &before.columns[*at];

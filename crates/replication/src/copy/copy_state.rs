@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use peer_schema::row::cascade::{CascadeGraph, may_change_keys};
 use peer_schema::row::{Change, Key, RowError};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 
 use crate::copy::fold::RouteError;
 use crate::copy::table_copy::{BoundaryOrder, CopyTable, DiscardReason, ReadRows};
@@ -40,11 +40,11 @@ pub struct CopyState {
 impl CopyState {
     /// Returns the state that a subscription starts from. `copy` is the target's copy progress; a table without an entry is
     /// streamed but not copied.
-    pub fn new(schemas: &[TableSchema], copy: &[CopyRow]) -> Self {
+    pub fn new(schemas: &[SourceTable], copy: &[CopyRow]) -> Self {
         if copy.iter().all(|row| row.is_done) {
             return Self::default();
         }
-        let numbers: HashMap<&TableName, (SchemaId, &TableSchema)> =
+        let numbers: HashMap<&TableName, (SchemaId, &SourceTable)> =
             (0..).map(SchemaId).zip(schemas).map(|table| (&table.1.name, table)).collect();
         let mut tables = BTreeMap::new();
         let mut deferred = BTreeSet::new();
@@ -105,7 +105,7 @@ impl CopyState {
     pub fn needed_comparisons(
         &self,
         changes: &[Change],
-        is_needed: impl Fn(&TableSchema) -> bool,
+        is_needed: impl Fn(&SourceTable) -> bool,
     ) -> Result<Vec<KeyComparison>, RowError> {
         let mut questions = Vec::new();
         for change in changes {

@@ -4,6 +4,7 @@
 use peer_schema::fixtures::table_with_key;
 use peer_schema::row::key::compare;
 use peer_schema::row::{Row, RowLayout};
+use peer_schema::table::{SourceTable, TableSchema};
 
 use super::*;
 use crate::copy::table_copy::{KeyState, ScanPiece, ScanView};
@@ -21,10 +22,10 @@ impl BoundaryOrder for LocalOrder {
     }
 }
 
-pub(crate) fn table(has_key: bool) -> TableSchema {
+pub(crate) fn table(has_key: bool) -> SourceTable {
     let table = table_with_key();
     let key = table.key.clone().filter(|_| has_key);
-    TableSchema { key, ..table }
+    SourceTable::from(TableSchema { key, ..table })
 }
 
 pub(crate) fn row(id: i32, v: i32) -> Row {
@@ -335,13 +336,14 @@ fn partial_and_full_images_share_one_key() {
 fn parent_and_child(parent: Option<Option<i32>>, child: Option<Option<i32>>) -> CopyState {
     let mut tables = [table(true), table(true)];
     tables[1].name.table = "c".into();
+    let parent_name = tables[0].name.clone();
     tables[1].cascades.push(peer_schema::table::Cascade {
         constraint: "fk".into(),
-        parent: tables[0].name.clone(),
+        parent: parent_name,
         columns: vec!["id".into()],
         is_unlogged: true,
     });
-    let row = |table: &TableSchema, so_far: Option<Option<i32>>| CopyRow {
+    let row = |table: &SourceTable, so_far: Option<Option<i32>>| CopyRow {
         cursor: so_far.flatten().map(key),
         is_done: so_far.is_none(),
         ..CopyRow::started(table.name.clone(), None)

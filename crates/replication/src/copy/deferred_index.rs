@@ -6,7 +6,7 @@
 
 use peer_schema::definition::compare::{Likeness, index_likeness};
 use peer_schema::definition::{Index, IndexKind, TableDefinition};
-use peer_schema::table::TableSchema;
+use peer_schema::table::TargetTable;
 
 /// The minimum row count for deferring indexes. A smaller table is copied in a second or two even with its indexes, so an
 /// extra ALTER TABLE may cost more than it saves (a guess).
@@ -22,7 +22,7 @@ fn plain_indexes(definition: &TableDefinition) -> impl Iterator<Item = &Index> {
 }
 
 /// Returns the indexes to add after this table is created and copied. Empty if the table is created with all its indexes.
-pub fn deferred_indexes(table: &TableSchema, rows_estimate: Option<u64>) -> Vec<&Index> {
+pub fn deferred_indexes(table: &TargetTable, rows_estimate: Option<u64>) -> Vec<&Index> {
     // Defer nothing if the table has a foreign key or a spatial index. The server lists new indexes after existing ones, so
     // deferred indexes would end up after a spatial index, and the target's definition would differ from the source's.
     let definition = &table.definition;
@@ -48,28 +48,28 @@ pub fn unbuilt_indexes<'a>(wanted: &'a TableDefinition, current: &TableDefinitio
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::ColumnKind;
+    use peer_schema::table::{ColumnKind, TableSchema};
 
     use super::*;
 
     const MANY: Option<u64> = Some(ROWS_MIN);
 
-    fn table(lines: &[&str]) -> TableSchema {
+    fn table(lines: &[&str]) -> TargetTable {
         let lines: Vec<String> = lines.iter().map(|line| format!(",\n  {line}")).collect();
         let id = ColumnKind::Int {
             bytes: 4,
             unsigned: false,
         };
-        TableSchema {
+        TargetTable::from(TableSchema {
             definition: peer_schema::fixtures::parsed(&format!(
                 "CREATE TABLE `t` (\n  `id` int NOT NULL{}\n) ENGINE=InnoDB",
                 lines.concat()
             )),
             ..table_of(vec![id], 1)
-        }
+        })
     }
 
-    fn names(table: &TableSchema, rows_estimate: Option<u64>) -> Vec<String> {
+    fn names(table: &TargetTable, rows_estimate: Option<u64>) -> Vec<String> {
         deferred_indexes(table, rows_estimate)
             .into_iter()
             .map(|index| index.name.clone())
@@ -110,10 +110,10 @@ mod tests {
     #[test]
     fn indexes_needed_for_lookups_are_not_deferred() {
         let lines = ["KEY `a` (`a`)", "KEY `b` (`b`)"];
-        let keyless = TableSchema {
+        let keyless = TargetTable::from(TableSchema {
             key: None,
-            ..table(&lines)
-        };
+            ..TableSchema::clone(&table(&lines))
+        });
         let child = "CONSTRAINT `c` FOREIGN KEY (`a`) REFERENCES `p` (`id`)";
         for table in [
             keyless,

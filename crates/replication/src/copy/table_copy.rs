@@ -12,7 +12,7 @@ use peer_schema::row::cascade::self_references;
 use peer_schema::row::image::PartialRow;
 use peer_schema::row::key::{compare, key_of};
 use peer_schema::row::{Change, Key, Row, RowError, RowLayout};
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable, TableSchema};
 
 use crate::copy::chunk_size::ChunkSize;
 use crate::copy::fold::{KeyFold, RouteError};
@@ -128,7 +128,7 @@ struct OpenChunk {
 #[derive(Debug)]
 pub struct CopyTable {
     id: SchemaId,
-    schema: TableSchema,
+    schema: SourceTable,
     layout: RowLayout,
     /// Transactions whose changes to the table are omitted from the stream, because the copy already includes them.
     since: TransactionSet,
@@ -154,7 +154,7 @@ pub struct CopyTable {
 impl CopyTable {
     /// Returns a table that is copied up to `cursor`, which is `None` if nothing is copied. Every chunk must reflect the
     /// transactions in `since`.
-    pub(crate) fn new(id: SchemaId, schema: TableSchema, cursor: Option<Key>, is_done: bool, since: TransactionSet) -> Self {
+    pub(crate) fn new(id: SchemaId, schema: SourceTable, cursor: Option<Key>, is_done: bool, since: TransactionSet) -> Self {
         let copied = match cursor {
             _ if is_done => CopiedRange::All,
             Some(key) => CopiedRange::UpTo(key),
@@ -206,7 +206,7 @@ impl CopyTable {
         self.copied != CopiedRange::All
     }
 
-    pub fn schema(&self) -> &TableSchema {
+    pub fn schema(&self) -> &SourceTable {
         &self.schema
     }
 
@@ -742,7 +742,7 @@ impl CopyTable {
     /// Returns the table's definition with an updated `AUTO_INCREMENT` counter, if the target needs it. This is the case when
     /// deletes have left the source's counter higher than both the initial definition and the last chunk's rows imply. The
     /// definition is emitted before the chunk, so that the counter is already set when the copy completes.
-    fn updated_counter(&self, last: &Chunk, next: u64) -> Option<TableSchema> {
+    fn updated_counter(&self, last: &Chunk, next: u64) -> Option<SourceTable> {
         let column = counter_column(&self.schema)?;
         let number = |row| counter_value(row, column, &self.schema, &self.layout).unwrap_or(0);
         let highest = last.rows.iter().map(number).max().unwrap_or(0);

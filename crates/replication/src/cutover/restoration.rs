@@ -15,7 +15,7 @@ use peer_schema::definition::{
 use peer_schema::printable::{abbreviated_list, one_line};
 use peer_schema::quote;
 use peer_schema::sql::name::{TableName, is_same_name};
-use peer_schema::table::{TableSchema, target_table};
+use peer_schema::table::SourceTable;
 use serde::{Deserialize, Serialize};
 
 use crate::copy::unbuilt_indexes;
@@ -61,7 +61,7 @@ impl fmt::Display for RelaxedPart {
 }
 
 /// Whether `relaxed_parts` can find anything, whatever the target's table is like.
-pub fn may_be_relaxed(table: &TableSchema, lacks_indexes: bool, server: ServerVersion) -> bool {
+pub fn may_be_relaxed(table: &SourceTable, lacks_indexes: bool, server: ServerVersion) -> bool {
     let definition = &table.definition;
     lacks_indexes
         || table.state.is_staged
@@ -75,9 +75,9 @@ fn has_checks(table: &TableDefinition) -> bool {
 }
 
 /// Returns what the job has relaxed in the target's table, whose definition is `actual`.
-pub fn relaxed_parts(table: &TableSchema, lacks_indexes: bool, actual: &TableDefinition) -> Vec<RelaxedPart> {
+pub fn relaxed_parts(table: &SourceTable, lacks_indexes: bool, actual: &TableDefinition) -> Vec<RelaxedPart> {
     let server = actual.server;
-    let mapped = target_table::definition(table, table.map.as_deref()).unwrap_or_default();
+    let mapped = table.mapped_definition(table.map.as_deref()).unwrap_or_default();
     let wanted = for_target(&mapped, &table.target_name().table, server).table;
     let plain = table.plain_columns().into_iter().unique();
     let mut parts: Vec<_> = plain
@@ -112,13 +112,13 @@ pub fn relaxed_parts(table: &TableSchema, lacks_indexes: bool, actual: &TableDef
 }
 
 /// `name` is a plain column's name on the source. Returns `None` if the target lacks the column, or already generates it.
-fn generated_part(table: &TableSchema, name: &str, relaxed: &TableDefinition, actual: &TableDefinition) -> Option<RelaxedPart> {
+fn generated_part(table: &SourceTable, name: &str, relaxed: &TableDefinition, actual: &TableDefinition) -> Option<RelaxedPart> {
     let mut whole = table.clone();
     whole.state.plain_columns.retain(|other| !is_same_name(other, name));
     if let Some(map) = &mut whole.map {
         map.plain_columns.retain(|other| !is_same_name(other, name));
     }
-    let whole = match target_table::definition(&whole, whole.map.as_deref()) {
+    let whole = match whole.mapped_definition(whole.map.as_deref()) {
         Ok(mapped) => for_target(&mapped, &table.target_name().table, actual.server).table,
         Err(Unsupported(reason)) => {
             let part = format!("generated column `{name}`");
@@ -386,13 +386,13 @@ mod tests {
         TableDefinition::clone(&parsed(&text))
     }
 
-    fn source(lines: &str, plain: &[&str]) -> TableSchema {
-        let mut table = TableSchema::defined(TableName::new("s", "t"), definition(lines));
+    fn source(lines: &str, plain: &[&str]) -> SourceTable {
+        let mut table = SourceTable::defined(TableName::new("s", "t"), definition(lines));
         table.state.plain_columns = plain.iter().map(ToString::to_string).collect();
         table
     }
 
-    fn clauses(table: &TableSchema, lacks_indexes: bool, actual: &TableDefinition) -> Option<String> {
+    fn clauses(table: &SourceTable, lacks_indexes: bool, actual: &TableDefinition) -> Option<String> {
         restoring_clauses(&table.name, actual, &relaxed_parts(table, lacks_indexes, actual))
     }
 

@@ -190,7 +190,7 @@ fn rename(
 #[cfg(test)]
 mod tests {
     use peer_schema::definition::DdlSession;
-    use peer_schema::table::TableSchema;
+    use peer_schema::table::{SourceTable, TableSchema};
     use proptest::prelude::*;
 
     use super::*;
@@ -238,7 +238,7 @@ mod tests {
     fn with_ghost(tool: Option<OnlineTool>, is_original_gone: bool) -> Catalog {
         let mut catalog = Catalog::default();
         catalog.add_ghost(GhostTable {
-            definition: TableSchema::new(name("_a_gho"), Vec::new(), 0),
+            definition: SourceTable::from(TableSchema::new(name("_a_gho"), Vec::new(), 0)),
             original: name("a"),
             tool,
             touched_columns: Vec::new(),

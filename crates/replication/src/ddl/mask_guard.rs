@@ -9,7 +9,7 @@ use itertools::Itertools;
 use peer_schema::definition::{ChangeIntent, TableDefinition};
 use peer_schema::sql::name::{TableName, has_name, is_same_name};
 use peer_schema::table::compatibility::can_store;
-use peer_schema::table::{Column, TableSchema};
+use peer_schema::table::{Column, SourceTable};
 
 use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::{Action, Diagnostic};
@@ -25,14 +25,14 @@ use crate::stream::scope_change::ScopeChange;
 ///
 /// # Errors
 /// A column that the job would send unmasked may hold the values of a masked column.
-pub fn check_ddl(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Diagnostic> {
+pub fn check_ddl(ddl: &Ddl, tables: &[SourceTable], wanted: &TableSelector) -> Result<(), Diagnostic> {
     check_steps(ddl, tables, wanted).map_err(|fault| match fault.code {
         ErrorCode::MaskAtRisk if !wanted.selection.former.is_empty() => blame_former_masks(fault),
         _ => fault,
     })
 }
 
-fn check_steps(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Diagnostic> {
+fn check_steps(ddl: &Ddl, tables: &[SourceTable], wanted: &TableSelector) -> Result<(), Diagnostic> {
     let known = |name: &TableName| tables.iter().find(|table| table.name == *name);
     let mapped = || match ddl.resolved_table().map(|table| with_map(table.clone(), wanted, &[])) {
         // The sink reports any other fault, because it may skip the statement.
@@ -102,9 +102,9 @@ fn check_steps(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Res
 ///
 /// # Errors
 /// Same as `check_ddl`.
-pub fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], before: &TableSelector) -> Result<(), Diagnostic> {
+pub fn check_scope_change(change: &ScopeChange, tables: &[SourceTable], before: &TableSelector) -> Result<(), Diagnostic> {
     let after = change.scope.selector();
-    let masked: Vec<&TableSchema> = tables.iter().filter(|known| !known.transforms().mask.is_empty()).collect();
+    let masked: Vec<&SourceTable> = tables.iter().filter(|known| !known.transforms().mask.is_empty()).collect();
     for new in change.copied.iter().map(|by| &by.table) {
         let [old_rule, new_rule] = [before, &after].map(|selector| {
             let rule = selector.choice(&new.name).and_then(|chosen| chosen.rule);
@@ -140,17 +140,17 @@ pub fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], before: 
 /// Statements that the job skips may have given one of the `masked` tables, and each of its columns, any other name. So a table is sent
 /// only if it is recognizable as `known`, its earlier definition, or sends no more than a masked table did.
 fn check_after_gap(
-    new: &TableSchema,
-    known: Option<&TableSchema>,
-    masked: &[&TableSchema],
+    new: &SourceTable,
+    known: Option<&SourceTable>,
+    masked: &[&SourceTable],
     change: &ScopeChange,
 ) -> Result<(), Diagnostic> {
-    let is_part_of = |part: &TableSchema, whole: &TableSchema| {
+    let is_part_of = |part: &SourceTable, whole: &SourceTable| {
         part.columns
             .iter()
             .all(|column| whole.definition.column(&column.name).is_some())
     };
-    let is_candidate = |table: &&&TableSchema| {
+    let is_candidate = |table: &&&SourceTable| {
         table.name != new.name && (change.abandons(&table.name) || is_part_of(table, new) || is_part_of(new, table))
     };
     let predecessors: Vec<_> = masked.iter().filter(is_candidate).collect();
@@ -166,15 +166,15 @@ fn check_after_gap(
 
 /// Whether a clear column of `logged`, the definition at the job's position, may have become a masked column of `present`. `known` is
 /// `logged` under the rules before the update.
-pub fn may_be_masked_later(known: &TableSchema, logged: &TableSchema, present: &TableSchema) -> bool {
-    let lacks = |table: &TableSchema, name: &str| table.definition.column(name).is_none();
+pub fn may_be_masked_later(known: &SourceTable, logged: &SourceTable, present: &SourceTable) -> bool {
+    let lacks = |table: &SourceTable, name: &str| table.definition.column(name).is_none();
     let masked = || present.transforms().mask.keys();
     masked().any(|name| lacks(logged, name)) && clear_columns(logged).any(|column| lacks(present, &column.name))
         || masked().any(|name| known.transforms().mask_of(name).is_none()) && !has_same_order(logged, &present.definition)
 }
 
 /// Whether the columns that both definitions have are in the same order. If not, names may have moved to other columns.
-fn has_same_order(table: &TableSchema, other: &TableDefinition) -> bool {
+fn has_same_order(table: &SourceTable, other: &TableDefinition) -> bool {
     let position = |column: &Column| other.columns.iter().position(|own| is_same_name(&own.name, &column.name));
     table.columns.iter().filter_map(position).is_sorted()
 }
@@ -183,7 +183,7 @@ fn has_same_order(table: &TableSchema, other: &TableDefinition) -> bool {
 ///
 /// # Errors
 /// Same as `check_ddl`.
-pub(crate) fn check_remapped(before: &TableSchema, after: &TableSchema) -> Result<(), Diagnostic> {
+pub(crate) fn check_remapped(before: &SourceTable, after: &SourceTable) -> Result<(), Diagnostic> {
     let exposed = clear_columns(after).find(|column| before.transforms().mask_of(&column.name).is_some());
     exposed.map_or(Ok(()), |column| Err(exposure(&before.name, after, column)))
 }
@@ -192,7 +192,7 @@ pub(crate) fn check_remapped(before: &TableSchema, after: &TableSchema) -> Resul
 ///
 /// # Errors
 /// The columns have another order, so they may have exchanged their names.
-pub fn check_read(table: &TableSchema, live: &TableDefinition) -> Result<(), Diagnostic> {
+pub fn check_read(table: &SourceTable, live: &TableDefinition) -> Result<(), Diagnostic> {
     if has_same_order(table, live) {
         return Ok(());
     }
@@ -205,7 +205,7 @@ pub fn check_read(table: &TableSchema, live: &TableDefinition) -> Result<(), Dia
     ))
 }
 
-fn check_altered(before: &TableSchema, after: &TableSchema, intent: &ChangeIntent, is_by_tool: bool) -> Result<(), Diagnostic> {
+fn check_altered(before: &SourceTable, after: &SourceTable, intent: &ChangeIntent, is_by_tool: bool) -> Result<(), Diagnostic> {
     let masked = &before.transforms().mask;
     // A tool copies the rows itself, so the log does not show which column received those of a column that it has changed.
     let is_moved = is_by_tool && masked.keys().any(|name| has_name(&intent.dropped_columns, name));
@@ -218,12 +218,12 @@ fn check_altered(before: &TableSchema, after: &TableSchema, intent: &ChangeInten
 }
 
 /// Without the statement, a clear column is known to be harmless only if it was clear before, and has kept its order.
-fn check_replaced(before: &TableSchema, after: &TableSchema) -> Result<(), Diagnostic> {
+fn check_replaced(before: &SourceTable, after: &SourceTable) -> Result<(), Diagnostic> {
     if before.transforms().mask.is_empty() {
         return Ok(());
     }
     check_remapped(before, after)?;
-    let position = |table: &TableSchema, name: &str| table.columns.iter().position(|own| is_same_name(&own.name, name));
+    let position = |table: &SourceTable, name: &str| table.columns.iter().position(|own| is_same_name(&own.name, name));
     let old: Vec<Option<usize>> = after.columns.iter().map(|column| position(before, &column.name)).collect();
     let is_exposed = |column: &&Column| {
         let at = position(after, &column.name).expect("it is one of the table's columns");
@@ -237,7 +237,7 @@ fn check_replaced(before: &TableSchema, after: &TableSchema) -> Result<(), Diagn
 
 /// A table that joins a running job with all the masked columns of another table may be that table, or a copy of it. It is sent only if
 /// a rule names it.
-fn check_new(new: &TableSchema, wanted: &TableSelector) -> Result<(), Diagnostic> {
+fn check_new(new: &SourceTable, wanted: &TableSelector) -> Result<(), Diagnostic> {
     let is_similar = |rule: &&TableRule| (rule.transforms.mask.keys()).all(|name| new.definition.column(name).is_some());
     for rule in masking_rules(wanted).filter(is_similar).filter(|_| !is_named(new, wanted)) {
         if let Some(column) = clear_columns(new).find(|column| rule.transforms.mask_of(&column.name).is_some()) {
@@ -249,7 +249,7 @@ fn check_new(new: &TableSchema, wanted: &TableSelector) -> Result<(), Diagnostic
 
 /// A table whose history the job has not seen may be any masked table, with any names for its columns. It is sent only if its rule
 /// lists the columns.
-fn check_imported(new: &TableSchema, wanted: &TableSelector) -> Result<(), Diagnostic> {
+fn check_imported(new: &SourceTable, wanted: &TableSelector) -> Result<(), Diagnostic> {
     let rule = wanted.choice(&new.name).and_then(|chosen| chosen.rule);
     if masking_rules(wanted).next().is_none() || rule.is_some_and(|rule| !rule.columns.is_empty()) {
         return Ok(());
@@ -283,7 +283,7 @@ fn masking_rules(wanted: &TableSelector) -> impl Iterator<Item = &TableRule> {
 }
 
 /// Whether the table's rule has its exact name, so that an operator has decided what is sent.
-fn is_named(table: &TableSchema, wanted: &TableSelector) -> bool {
+fn is_named(table: &SourceTable, wanted: &TableSelector) -> bool {
     let rule = wanted.choice(&table.name).and_then(|chosen| chosen.rule);
     rule.is_some_and(|rule| matches!(rule.which.table, Some(NamePattern::Exact(_))))
 }
@@ -297,12 +297,12 @@ fn require_rule(fault: Diagnostic) -> Diagnostic {
     }
 }
 
-fn clear_columns(table: &TableSchema) -> impl Iterator<Item = &Column> {
+fn clear_columns(table: &SourceTable) -> impl Iterator<Item = &Column> {
     let is_clear = |column: &&Column| table.is_replicated(&column.name) && table.transforms().mask_of(&column.name).is_none();
     table.columns.iter().filter(is_clear)
 }
 
-fn exposure(origin: &impl Display, after: &TableSchema, column: &Column) -> Diagnostic {
+fn exposure(origin: &impl Display, after: &SourceTable, column: &Column) -> Diagnostic {
     Diagnostic::new(
         ErrorCode::MaskAtRisk,
         format!("table {}", after.name),
@@ -317,7 +317,7 @@ fn exposure(origin: &impl Display, after: &TableSchema, column: &Column) -> Diag
 
 /// Returns why altering the target's table may not give the masked values of the new rows; `None` if it does. The target cannot
 /// convert or fill a masked column, because it does not have the real values.
-pub fn changed_mask(before: &TableSchema, after: &TableSchema, intent: &ChangeIntent) -> Option<String> {
+pub fn changed_mask(before: &SourceTable, after: &SourceTable, intent: &ChangeIntent) -> Option<String> {
     let is_unchanged = |new: &Column| {
         let old = before.columns.iter().find(|old| intent.supplies(&old.name, &new.name));
         old.is_some_and(|old| {

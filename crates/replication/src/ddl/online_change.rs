@@ -5,7 +5,7 @@
 
 use peer_schema::definition::{ChangeIntent, ForeignKey};
 use peer_schema::sql::name::{TableName, has_name, is_same_name, quoted};
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::ddl::position::{DdlPosition, TableRole};
 use crate::ddl::statement::{DdlStatement, TableBody};
@@ -155,7 +155,7 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
 
 /// Returns why the rows of the ghost table may differ from those that an `ALTER TABLE` from `before` to `after` gives, for reasons
 /// that lie in the tool's run; `None` if there is no such reason. `peer_schema::definition::safety` judges the change itself.
-pub fn mismatch_reason(ghost: &GhostTable, before: &TableSchema, after: &TableSchema) -> Option<String> {
+pub fn mismatch_reason(ghost: &GhostTable, before: &SourceTable, after: &SourceTable) -> Option<String> {
     let is_lost = |old: &ForeignKey| !after.definition.cascading_keys().any(|new| new.is_equivalent(old));
     let reason = if ghost.tool.is_none() {
         "the binary log does not show that gh-ost or pt-online-schema-change filled the new table"
@@ -176,7 +176,7 @@ pub fn mismatch_reason(ghost: &GhostTable, before: &TableSchema, after: &TableSc
 }
 
 /// Returns the intent of the change that a tool has made by way of this ghost table. Columns are matched by name.
-pub fn swap_intent(ghost: &GhostTable, before: &TableSchema) -> ChangeIntent {
+pub fn swap_intent(ghost: &GhostTable, before: &SourceTable) -> ChangeIntent {
     let is_gone = |name: &&String| has_name(&ghost.touched_columns, name) || ghost.definition.definition.column(name).is_none();
     ChangeIntent {
         dropped_columns: before
@@ -193,7 +193,7 @@ pub fn swap_intent(ghost: &GhostTable, before: &TableSchema) -> ChangeIntent {
 
 /// Like `swap_intent`, for the rows that the tool has not seen. A column is renamed or dropped only if a statement on the ghost table
 /// says so. One that is dropped and added again keeps its values, as it does with the tools.
-pub fn logged_intent(ghost: &GhostTable, before: &TableSchema) -> ChangeIntent {
+pub fn logged_intent(ghost: &GhostTable, before: &SourceTable) -> ChangeIntent {
     let mut intent = ChangeIntent {
         repartitions: true,
         ..ChangeIntent::default()
@@ -224,7 +224,7 @@ mod tests {
 
     fn mismatch_after(prepare: impl FnOnce(&mut GhostTable)) -> Option<String> {
         let definition = TableDefinition::parse("CREATE TABLE t (a int)", "s").unwrap();
-        let table = TableSchema::defined(TableName::new("s", "t"), definition);
+        let table = SourceTable::defined(TableName::new("s", "t"), definition);
         let mut ghost = GhostTable {
             definition: table.clone(),
             original: table.name.clone(),

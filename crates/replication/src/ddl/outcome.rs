@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use peer_schema::sql::name::{TableName, is_helper_table};
-use peer_schema::table::{TableSchema, TableState, reshape};
+use peer_schema::table::{SourceTable, TableState, reshape};
 
 use crate::ddl::mask_guard;
 use crate::diagnostic::Diagnostic;
@@ -31,7 +31,7 @@ pub struct DdlOutcome {
 
 #[derive(Clone, Debug)]
 struct Entry {
-    table: TableSchema,
+    table: SourceTable,
     copy: Option<CopyRow>,
     /// Indexes in `Progress::tables` and `Progress::copy`; `None` for a new element.
     indexes: (Option<usize>, Option<usize>),
@@ -106,7 +106,7 @@ impl DdlOutcome {
             .iter()
             .any(|step| matches!(step, DdlStep::Rename { .. } | DdlStep::Repoint { .. }))
             || !ddl.intent.renamed_columns.is_empty();
-        let is_concerned = |table: &TableSchema| {
+        let is_concerned = |table: &SourceTable| {
             let target = table.target_name();
             let shares = |other: &TableName| {
                 other.table.eq_ignore_ascii_case(&target.table) && other.schema.eq_ignore_ascii_case(&target.schema)
@@ -135,11 +135,11 @@ impl DdlOutcome {
         self.catalog.forget(ghost);
     }
 
-    pub fn tables(&self) -> impl Iterator<Item = &TableSchema> {
+    pub fn tables(&self) -> impl Iterator<Item = &SourceTable> {
         self.entries.iter().map(|entry| &entry.table)
     }
 
-    pub fn table(&self, name: &TableName) -> Option<&TableSchema> {
+    pub fn table(&self, name: &TableName) -> Option<&SourceTable> {
         self.entry(name).map(|entry| &entry.table)
     }
 
@@ -157,7 +157,7 @@ impl DdlOutcome {
     }
 
     /// Adds a table or replaces its definition.
-    pub fn put(&mut self, table: TableSchema) {
+    pub fn put(&mut self, table: SourceTable) {
         match self.entry_mut(&table.name) {
             Some(entry) => entry.table = table,
             None => {
@@ -207,7 +207,7 @@ impl DdlOutcome {
         let name = &by.table.name;
         self.catalog.forget(name);
         let state = self.table(name).map(|known| known.state.clone());
-        self.put(TableSchema {
+        self.put(SourceTable {
             state: TableState {
                 plain_columns: by.table.state.plain_columns.clone(),
                 foreign_indexes: by.table.state.foreign_indexes.clone(),
@@ -272,8 +272,11 @@ impl DdlOutcome {
         name_after: impl Fn(&TableName) -> TableName,
         parent_after: impl Fn(&TableName, &TableName) -> TableName,
     ) -> Result<(), Vec<Diagnostic>> {
-        let moved =
-            |table: &TableSchema| reshape::moved(table, &name_after(&table.name), |parent| parent_after(&table.name, parent));
+        let moved = |table: &SourceTable| {
+            table.unmapped(reshape::moved(table, &name_after(&table.name), |parent| {
+                parent_after(&table.name, parent)
+            }))
+        };
         for entry in self.entries.iter_mut().filter(|entry| !entry.is_ahead(&self.gtid)) {
             let left_out = entry.table.map.as_ref().map_or(&[][..], |map| &map.left_out);
             let table = with_map(moved(&entry.table), wanted, left_out)?;
@@ -374,7 +377,7 @@ impl DdlOutcome {
     /// Restarts the copy of a table whose key no longer refers to the old table of an online schema change, if that was a child itself.
     /// Cascades have then passed through it on the source, but not on the target.
     fn recopy_reattached_children(&mut self, progress: &Progress) {
-        let old_parents = |table: &TableSchema| {
+        let old_parents = |table: &SourceTable| {
             let unlogged = table.cascades.iter().filter(|cascade| cascade.is_unlogged);
             unlogged.filter(|cascade| is_helper_table(&cascade.parent.table)).count()
         };
@@ -412,7 +415,7 @@ impl DdlOutcome {
         // Each round either restarts a table that had rows or adds child tables to `entries`. Neither can happen twice for the
         // same table, so the loop ends.
         loop {
-            let has_unfinished_parent = |table: &TableSchema| {
+            let has_unfinished_parent = |table: &SourceTable| {
                 let mut parents = table
                     .cascades
                     .iter()

@@ -6,7 +6,7 @@
 use peer_schema::definition::compare::matching_check;
 use peer_schema::definition::{DdlSession, TableDefinition};
 use peer_schema::sql::name::{TableName, is_same_name};
-use peer_schema::table::{Column, ColumnKind, TableSchema, reshape};
+use peer_schema::table::{Column, ColumnKind, SourceTable};
 use peer_schema::table::{TableAttributes, TargetRole};
 
 use crate::ddl::online_change::swap_intent;
@@ -20,7 +20,7 @@ use crate::stream::{
 #[derive(Clone, Copy, Debug)]
 pub struct RunningChange<'a> {
     pub ghost: &'a GhostTable,
-    pub table: &'a TableSchema,
+    pub table: &'a SourceTable,
 }
 
 impl<'a> RunningChange<'a> {
@@ -56,9 +56,9 @@ impl<'a> RunningChange<'a> {
     pub fn expected_swap(self) -> Ddl {
         let Self { ghost, table } = self;
         let intent = swap_intent(ghost, table);
-        let after = TableSchema {
+        let after = SourceTable {
             mask_fingerprint: table.mask_fingerprint.clone(),
-            ..reshape::renamed(&ghost.definition, &table.name)
+            ..ghost.definition.renamed(&table.name)
         };
         Ddl {
             gtid: TransactionId {
@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn change_is_running_only_with_a_tool_and_a_complete_table() {
-        let original = TableSchema::defined(TableName::new("s", "t"), table(PLAIN));
+        let original = SourceTable::defined(TableName::new("s", "t"), table(PLAIN));
         let count = |tool, is_outdated, is_done| {
             let mut progress = Progress {
                 tables: vec![original.clone()],
@@ -285,7 +285,7 @@ mod tests {
                 ..Progress::default()
             };
             progress.catalog.add_ghost(GhostTable {
-                definition: reshape::renamed(&original, &TableName::new("s", "_t_gho")),
+                definition: original.renamed(&TableName::new("s", "_t_gho")),
                 original: original.name.clone(),
                 tool,
                 touched_columns: Vec::new(),

@@ -1,6 +1,6 @@
 //! Decides when `peer resync JOB` or an update of the job skips a backlog instead of applying it (docs/algorithms/resync.md#backlog).
 
-use peer_schema::table::{OnDelete, TableSchema};
+use peer_schema::table::{OnDelete, SourceTable};
 
 use crate::contract::holds_only_current_rows;
 use crate::diagnostic::error_code::ErrorCode;
@@ -46,7 +46,7 @@ pub fn needs_new_position(code: ErrorCode, remedy: Option<Remedy>) -> bool {
 
 /// Whether a job that meets this error in the backlog of `peer resync JOB` skips the rest of that backlog instead of stopping. No
 /// operator has seen the error, so it must not be one that protects a mask or asks for a decision.
-pub fn is_skipped_after(code: ErrorCode, remedy: Option<Remedy>, spec: &JobSpec, tables: &[TableSchema]) -> bool {
+pub fn is_skipped_after(code: ErrorCode, remedy: Option<Remedy>, spec: &JobSpec, tables: &[SourceTable]) -> bool {
     let is_obstacle = match code {
         // Both sites must resolve concurrent changes in the same way.
         ErrorCode::RowConflict => !spec.has_loop_guard() || remedy.is_some(),
@@ -70,9 +70,9 @@ pub fn is_skipped_after(code: ErrorCode, remedy: Option<Remedy>, spec: &JobSpec,
 /// A table whose backlog an update of the job would skip, although no operator has asked to resynchronize it.
 #[derive(Debug)]
 pub struct UpdateGap<'a> {
-    pub known: &'a TableSchema,
+    pub known: &'a SourceTable,
     /// The source's current definition, under the new rules.
-    pub present: &'a TableSchema,
+    pub present: &'a SourceTable,
     old_scope: &'a JobScope,
 }
 
@@ -151,7 +151,7 @@ impl RepeatedDamage {
 
 /// Whether the target only mirrors the source's current rows, so that a comparison has the same result as the backlog. The rules count
 /// as well as `tables`, because the backlog may create tables.
-fn is_replaceable(spec: &JobSpec, tables: &[TableSchema]) -> bool {
+fn is_replaceable(spec: &JobSpec, tables: &[SourceTable]) -> bool {
     let is_mirror = |rule: &TableRule| !rule.merge && rule.transforms.on_delete == OnDelete::Apply;
     spec.sink.as_mysql().is_some_and(|sink| sink.on_ddl.applies_all())
         && spec.selection.skip.is_empty()

@@ -4,10 +4,10 @@
 //! The source task does not read the rows of a skipped transaction, and the current owner's sink drops any that arrive. A request
 //! does not affect a transaction that is already applied.
 
+use peer_schema::table::SourceTable;
 use std::collections::BTreeMap;
 
 use itertools::Itertools;
-use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::serialization::default_value::is_default;
@@ -57,7 +57,7 @@ pub fn set_of(skips: &Skips) -> TransactionSet {
 /// Reduces a skipped schema change to the steps that the job must still record, such as dropped tables. Tables that the statement
 /// creates are recorded as skipped. Returns the reason as an error if the change cannot be skipped, because later rows would be
 /// undecodable or silently lost.
-pub fn ddl_without_effect(ddl: &Ddl, known: &[TableSchema]) -> Result<Ddl, String> {
+pub fn ddl_without_effect(ddl: &Ddl, known: &[SourceTable]) -> Result<Ddl, String> {
     let mut left = ddl.clone();
     left.steps.clear();
     for step in &ddl.steps {
@@ -111,7 +111,7 @@ mod tests {
     fn ddl_that_changes_row_layout_cannot_be_skipped() {
         let known = table_with_key();
         let name = table_with_key().name;
-        let known = [known];
+        let known = [known.into()];
         let execute = || vec![DdlStep::Execute { table: name.clone() }];
         assert!(ddl_without_effect(&ddl(DdlKind::AlterTable, execute()), &known).is_err());
         assert!(ddl_without_effect(&ddl(DdlKind::CreateIndex, execute()), &known).is_ok());

@@ -4,7 +4,7 @@
 //! module contains no decision logic.
 
 use itertools::Itertools;
-use peer_schema::table::{TableKind, TableSchema};
+use peer_schema::table::{SourceTable, TableKind};
 use serde::{Deserialize, Serialize};
 
 use crate::apply::commit_sizes::RecentCommits;
@@ -395,7 +395,7 @@ pub struct KindGroup {
 }
 
 impl KindGroup {
-    pub fn all(tables: &[TableSchema], kind_of: impl Fn(&TableSchema) -> TableKind) -> Vec<Self> {
+    pub fn all(tables: &[SourceTable], kind_of: impl Fn(&SourceTable) -> TableKind) -> Vec<Self> {
         const LISTED_MAX: usize = 100;
         let groups = tables.iter().into_group_map_by(|table| kind_of(table)).into_iter();
         let groups = groups.map(|(kind, tables)| Self {

@@ -1,6 +1,6 @@
 //! Decides what happens to the target table of a source table that is new to the job, at its first start or in an update.
 
-use peer_schema::table::{Column, RowProvenance, TableSchema, TargetRole};
+use peer_schema::table::{Column, RowProvenance, SourceTable, TargetRole, TargetTable};
 
 use crate::contract::RowSet;
 use crate::diagnostic::Action;
@@ -17,7 +17,7 @@ use crate::stream::ExistingRowsAction;
 
 /// The circumstances in which a table enters the job.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Admission<'a> {
+pub(super) struct TableAdmission<'a> {
     pub others: &'a [Writer],
     /// Those of `others` that may already have rows in the table.
     pub established: &'a [Writer],
@@ -27,13 +27,13 @@ pub(super) struct Admission<'a> {
     /// Whether the target table holds the rows of an earlier source table with the same name.
     pub is_abandoned: bool,
     /// The job's tables that have been prepared, and those that follow.
-    pub earlier: &'a [TableSchema],
-    pub later: &'a [TableSchema],
+    pub earlier: &'a [SourceTable],
+    pub later: &'a [SourceTable],
 }
 
 /// Gives `table` its contract and its target table.
-pub(super) fn admit(draft: &mut Draft<'_>, table: &mut TableSchema, admission: Admission<'_>) -> Planned<CopyStart> {
-    let Admission {
+pub(super) fn admit(draft: &mut Draft<'_>, table: &mut SourceTable, admission: TableAdmission<'_>) -> Planned<CopyStart> {
+    let TableAdmission {
         others,
         established,
         is_copied,
@@ -65,13 +65,18 @@ pub(super) fn admit(draft: &mut Draft<'_>, table: &mut TableSchema, admission: A
     Ok(start)
 }
 
-fn has_origin(table: &TableSchema) -> bool {
+fn has_origin(table: &SourceTable) -> bool {
     table.transforms().origin_filter().is_some()
 }
 
 /// Records whose the existing rows are, and returns the value of `existing_table` that applies to them.
-fn take_on(draft: &Draft<'_>, table: &mut TableSchema, admission: Admission<'_>, has_other_rows: bool) -> Planned<ExistingTable> {
-    let Admission {
+fn take_on(
+    draft: &Draft<'_>,
+    table: &mut SourceTable,
+    admission: TableAdmission<'_>,
+    has_other_rows: bool,
+) -> Planned<ExistingTable> {
+    let TableAdmission {
         is_copied, is_abandoned, ..
     } = admission;
     let mut history = draft.settings.existing_rows.clone();
@@ -108,7 +113,7 @@ fn take_on(draft: &Draft<'_>, table: &mut TableSchema, admission: Admission<'_>,
     Ok(existing)
 }
 
-fn create(draft: &mut Draft<'_>, table: &TableSchema, admission: Admission<'_>, must_be_empty: bool) -> Planned<CopyStart> {
+fn create(draft: &mut Draft<'_>, table: &SourceTable, admission: TableAdmission<'_>, must_be_empty: bool) -> Planned<CopyStart> {
     let is_created = draft.is_created_in_parallel(table.target_name());
     if !is_created {
         require_features(&table.on_target(), draft.settings.server)?;
@@ -126,8 +131,8 @@ fn create(draft: &mut Draft<'_>, table: &TableSchema, admission: Admission<'_>, 
 }
 
 /// `related` has the existing `relatives` of `table`.
-pub(super) fn create_table(draft: &mut Draft<'_>, table: &TableSchema, related: Vec<TableSchema>) -> Planned<()> {
-    let on_target = table.on_target().into_owned();
+pub(super) fn create_table(draft: &mut Draft<'_>, table: &SourceTable, related: Vec<TargetTable>) -> Planned<()> {
+    let on_target = table.on_target();
     draft.push(Step::CreateSchema {
         table: on_target.name.clone(),
         collation: table.schema_collation.clone(),
@@ -139,19 +144,19 @@ pub(super) fn create_table(draft: &mut Draft<'_>, table: &TableSchema, related: 
 }
 
 /// Returns the target tables of the parents and children of `table` among `tables`.
-pub(super) fn relatives<'t>(table: &TableSchema, tables: impl IntoIterator<Item = &'t TableSchema>) -> Vec<TableSchema> {
+pub(super) fn relatives<'t>(table: &SourceTable, tables: impl IntoIterator<Item = &'t SourceTable>) -> Vec<TargetTable> {
     let refers_to =
-        |child: &TableSchema, parent: &TableSchema| child.definition.foreign_keys.iter().any(|key| key.parent == parent.name);
+        |child: &SourceTable, parent: &SourceTable| child.definition.foreign_keys.iter().any(|key| key.parent == parent.name);
     let related = tables
         .into_iter()
         .filter(|other| refers_to(table, other) || refers_to(other, table));
-    related.map(|other| other.on_target().into_owned()).collect()
+    related.map(|other| other.on_target()).collect()
 }
 
 /// `is_adapted` means that earlier steps make the table suitable.
 fn use_existing(
     draft: &mut Draft<'_>,
-    table: &TableSchema,
+    table: &SourceTable,
     existing: ExistingTable,
     must_be_empty: bool,
     is_adapted: bool,
@@ -177,7 +182,7 @@ fn use_existing(
     if matches!(old_rows, ExistingRowsAction::None | ExistingRowsAction::Emptied) {
         let current = draft.definition(name)?.unwrap_or_default();
         if !is_adapted {
-            require_suitable(&table.on_target(), &current, draft.settings.server, None)?;
+            require_suitable(table, &current, draft.settings.server, None)?;
         }
         if must_be_empty && old_rows.is_none() && draft.has_rows(name, RowSet::All)? {
             let expected = "a table that is empty or does not exist, because the table is about to be copied";

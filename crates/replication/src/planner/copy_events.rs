@@ -2,13 +2,13 @@
 
 use peer_schema::sql::name::TableName;
 use peer_schema::table::target_table::staging_name;
-use peer_schema::table::{RowProvenance, TableSchema};
+use peer_schema::table::{RowProvenance, SourceTable, TargetTable};
 
 use crate::contract::ForeignParts;
 use crate::copy::deferred_indexes;
 use crate::ddl::takeover::definition_hash;
 use crate::planner::admission::relatives;
-use crate::planner::draft::{Draft, Event};
+use crate::planner::draft::{Draft, PlannerEvent};
 use crate::planner::plan::Planned;
 use crate::planner::step::Step;
 use crate::planner::stops::unsuitable;
@@ -18,14 +18,14 @@ use crate::stream::{CopyRow, ExistingRowsAction};
 /// A table whose copy row `needs_clearing` is emptied, created again, or gets its staging table. The outcome is its new copy row.
 #[derive(Debug)]
 pub struct Clearing {
-    table: TableSchema,
+    table: SourceTable,
     row: CopyRow,
-    related: Vec<TableSchema>,
+    related: Vec<TargetTable>,
 }
 
 impl Clearing {
     /// `tables` are all of the job's.
-    pub fn new(tables: &[TableSchema], table: &TableSchema, row: &CopyRow) -> Self {
+    pub fn new(tables: &[SourceTable], table: &SourceTable, row: &CopyRow) -> Self {
         Self {
             table: table.clone(),
             row: row.clone(),
@@ -34,12 +34,12 @@ impl Clearing {
     }
 }
 
-impl Event for Clearing {
+impl PlannerEvent for Clearing {
     type Outcome = CopyRow;
 
     fn draft(&self, draft: &mut Draft<'_>) -> Planned<CopyRow> {
         let Self { table, row, related } = self;
-        let filled = table.on_target().into_owned();
+        let filled = table.on_target();
         let defers_indexes = !table.state.is_staged && !deferred_indexes(&filled, row.rows_estimate).is_empty();
         let is_emptied = !table.state.is_staged && row.old_rows != ExistingRowsAction::Dropped;
         let cleared = CopyRow {
@@ -49,7 +49,7 @@ impl Event for Clearing {
             ..row.clone()
         };
         if is_emptied {
-            draft.push(Step::Empty(filled.name))?;
+            draft.push(Step::Empty(filled.name.clone()))?;
             return Ok(cleared);
         }
         if table.state.is_staged && draft.exists(&filled.name)? {
@@ -66,7 +66,7 @@ impl Event for Clearing {
         let related = related.clone();
         draft.push(if table.state.is_staged {
             Step::CreateStagingTable {
-                table: Box::new(table.live_target_definition().into_owned()),
+                table: Box::new(table.live_target_definition()),
                 foreign_indexes: table.state.foreign_indexes.clone(),
                 related,
             }
@@ -82,12 +82,12 @@ impl Event for Clearing {
 
 /// This table has just been cleared. The outcome is the table with the hash of the live table's definition, if it is staged.
 #[derive(Debug)]
-pub struct StagingStart<'a>(pub &'a TableSchema);
+pub struct StagingStart<'a>(pub &'a SourceTable);
 
-impl Event for StagingStart<'_> {
-    type Outcome = TableSchema;
+impl PlannerEvent for StagingStart<'_> {
+    type Outcome = SourceTable;
 
-    fn draft(&self, draft: &mut Draft<'_>) -> Planned<TableSchema> {
+    fn draft(&self, draft: &mut Draft<'_>) -> Planned<SourceTable> {
         let mut table = self.0.clone();
         if table.state.is_staged {
             table.state.replaced_definition = draft.definition(table.target_name())?.as_ref().map(definition_hash);
@@ -98,12 +98,12 @@ impl Event for StagingStart<'_> {
 
 /// The staging table of this table is complete, and replaces the live one. The outcome is the table without its staging table.
 #[derive(Debug)]
-pub struct StagingEnd<'a>(pub &'a TableSchema);
+pub struct StagingEnd<'a>(pub &'a SourceTable);
 
-impl Event for StagingEnd<'_> {
-    type Outcome = TableSchema;
+impl PlannerEvent for StagingEnd<'_> {
+    type Outcome = SourceTable;
 
-    fn draft(&self, draft: &mut Draft<'_>) -> Planned<TableSchema> {
+    fn draft(&self, draft: &mut Draft<'_>) -> Planned<SourceTable> {
         let mut table = self.0.clone();
         // Otherwise, an earlier owner has already swapped the tables.
         if draft.exists(&staging_name(table.target_name()))? {
@@ -122,24 +122,22 @@ impl Event for StagingEnd<'_> {
 
 /// These tables have left the job while they had staging tables. Their live tables stay.
 #[derive(Debug)]
-pub struct AbandonedStaging(pub(super) Vec<TableSchema>);
+pub struct AbandonedStaging(pub(super) Vec<SourceTable>);
 
-impl Event for AbandonedStaging {
+impl PlannerEvent for AbandonedStaging {
     type Outcome = ();
 
     fn draft(&self, draft: &mut Draft<'_>) -> Planned<()> {
         for table in &self.0 {
             draft.push(Step::DropStagingTable(table.target_name().clone()))?;
-            draft.push(Step::RestoreConstraints(Box::new(
-                table.live_target_definition().into_owned(),
-            )))?;
+            draft.push(Step::RestoreConstraints(Box::new(table.live_target_definition())))?;
         }
         Ok(())
     }
 }
 
 /// Stops if the live table has been altered since its staging table was created.
-fn require_unaltered(draft: &Draft<'_>, table: &TableSchema) -> Planned<()> {
+fn require_unaltered(draft: &Draft<'_>, table: &SourceTable) -> Planned<()> {
     let name = table.target_name();
     let hashes = draft
         .definition(name)?
@@ -162,8 +160,8 @@ fn require_unaltered(draft: &Draft<'_>, table: &TableSchema) -> Planned<()> {
 #[derive(Debug)]
 pub struct CopyRestart<'a> {
     /// All of the job's tables.
-    pub tables: &'a [TableSchema],
-    pub table: &'a TableSchema,
+    pub tables: &'a [SourceTable],
+    pub table: &'a SourceTable,
     pub row: &'a CopyRow,
 }
 
@@ -174,7 +172,7 @@ pub struct RestartedCopy {
     pub emptied: Option<TableName>,
 }
 
-impl Event for CopyRestart<'_> {
+impl PlannerEvent for CopyRestart<'_> {
     type Outcome = RestartedCopy;
 
     fn draft(&self, draft: &mut Draft<'_>) -> Planned<RestartedCopy> {

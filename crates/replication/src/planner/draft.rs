@@ -5,18 +5,19 @@ use std::collections::HashMap;
 
 use peer_schema::definition::TableDefinition;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
+use peer_schema::table::reshape::name_after;
 
 use crate::contract::RowSet;
 use crate::diagnostic::redactable::Redactable;
 use crate::diagnostic::{Diagnostic, ErrorCode};
 use crate::ids::JobId;
-use crate::planner::facts::{Fact, ObservedTable, Question, Refusal, RowSearch, TargetFacts};
-use crate::planner::plan::{Halt, Plan, PlanNote, Planned, TargetSettings};
+use crate::planner::facts::{FoundTable, MaybeRead, Question, Refusal, RowProbe, TargetFacts};
+use crate::planner::plan::{Halt, PlanNote, Planned, TargetPlan, TargetSettings};
 use crate::planner::step::Step;
 
 /// Something that happens to the job's tables.
-pub trait Event {
+pub trait PlannerEvent {
     /// What the job must record afterwards.
     type Outcome;
 
@@ -28,16 +29,17 @@ pub trait Event {
 ///
 /// # Errors
 /// A fact is missing, or the job must stop.
-pub fn plan<E: Event>(settings: &TargetSettings, event: &E, facts: &TargetFacts) -> Result<Plan<E::Outcome>, Halt> {
+pub fn plan<E: PlannerEvent>(settings: &TargetSettings, event: &E, facts: &TargetFacts) -> Result<TargetPlan<E::Outcome>, Halt> {
     let mut draft = Draft {
         settings,
         facts,
         steps: Vec::new(),
         notes: Vec::new(),
         pending: HashMap::new(),
+        renames: Vec::new(),
     };
     let outcome = event.draft(&mut draft)?;
-    Ok(Plan {
+    Ok(TargetPlan {
         steps: draft.steps,
         notes: draft.notes,
         outcome,
@@ -52,6 +54,8 @@ pub struct Draft<'a> {
     notes: Vec<PlanNote>,
     /// The tables that the steps so far have changed.
     pending: HashMap<TableName, PendingTable>,
+    /// What the steps so far have renamed, in order.
+    renames: Vec<(TableName, TableName)>,
 }
 
 #[derive(Clone, Debug)]
@@ -60,6 +64,15 @@ enum PendingTable {
     Created(TableDefinition),
     /// The table that the facts know by this name, and its new definition if it has been altered.
     Stored(TableName, Option<TableDefinition>),
+}
+
+impl PendingTable {
+    fn definition_mut(&mut self) -> Option<&mut TableDefinition> {
+        match self {
+            Self::Created(definition) | Self::Stored(_, Some(definition)) => Some(definition),
+            Self::Gone | Self::Stored(_, None) => None,
+        }
+    }
 }
 
 impl<'a> Draft<'a> {
@@ -85,15 +98,27 @@ impl<'a> Draft<'a> {
             }
             Step::Rename(pairs) => {
                 for (from, to) in pairs {
-                    let moved = self.state(from).into_owned();
-                    self.pending.insert(from.clone(), PendingTable::Gone);
-                    self.pending.insert(to.clone(), moved);
+                    self.rename(from, to);
                 }
             }
             _ => {}
         }
         self.steps.push(step);
         Ok(())
+    }
+
+    /// The server updates the foreign keys that refer to a renamed table, and the names that it has derived from the table's.
+    fn rename(&mut self, from: &TableName, to: &TableName) {
+        let mut moved = self.state(from).into_owned();
+        if let Some(definition) = moved.definition_mut() {
+            definition.rename_constraints(&from.table, &to.table);
+        }
+        self.pending.insert(from.clone(), PendingTable::Gone);
+        self.pending.insert(to.clone(), moved);
+        for definition in self.pending.values_mut().filter_map(PendingTable::definition_mut) {
+            definition.map_parents(|parent| Some(if parent == from { to } else { parent }.clone()));
+        }
+        self.renames.push((from.clone(), to.clone()));
     }
 
     pub(super) fn require_writable(&self, table: &TableName) -> Planned<()> {
@@ -130,7 +155,7 @@ impl<'a> Draft<'a> {
     fn fact<T>(
         &self,
         name: &TableName,
-        read: impl FnOnce(&'a ObservedTable) -> Fact<T>,
+        read: impl FnOnce(&'a FoundTable) -> MaybeRead<T>,
         question: impl FnOnce(TableName) -> Question,
     ) -> Planned<T> {
         let answer = self.facts.table(name).and_then(read);
@@ -139,7 +164,7 @@ impl<'a> Draft<'a> {
 
     /// Whether a table or a view has this name.
     pub(super) fn exists(&self, name: &TableName) -> Planned<bool> {
-        let has_definition = |table: &ObservedTable| matches!(table.definition, Some(Some(_))).then_some(true);
+        let has_definition = |table: &FoundTable| matches!(table.definition, Some(Some(_))).then_some(true);
         match &*self.state(name) {
             PendingTable::Gone => Ok(false),
             PendingTable::Created(_) => Ok(true),
@@ -149,14 +174,18 @@ impl<'a> Draft<'a> {
 
     /// Returns `None` if there is no such table.
     pub(super) fn definition(&self, name: &TableName) -> Planned<Option<TableDefinition>> {
-        let read = |table: &ObservedTable| match table.exists {
+        let read = |table: &FoundTable| match table.exists {
             Some(false) => Some(None),
             _ => table.definition.clone(),
         };
         match self.state(name).into_owned() {
             PendingTable::Gone => Ok(None),
             PendingTable::Created(definition) | PendingTable::Stored(_, Some(definition)) => Ok(Some(definition)),
-            PendingTable::Stored(name, None) => self.fact(&name, read, Question::Definition),
+            PendingTable::Stored(stored, None) => Ok(self.fact(&stored, read, Question::Definition)?.map(|mut definition| {
+                definition.rename_constraints(&stored.table, &name.table);
+                definition.map_parents(|parent| Some(name_after(parent, &self.renames)));
+                definition
+            })),
         }
     }
 
@@ -170,15 +199,40 @@ impl<'a> Draft<'a> {
         self.search(name, rows, true)
     }
 
+    /// Returns the rows that the table has now, and that will be among `rows` once the steps so far have run.
+    fn before_steps(&self, name: &TableName, mut rows: RowSet) -> RowSet {
+        let mut name = name;
+        for step in self.steps.iter().rev() {
+            match step {
+                Step::DeleteRows { table, rows: deleted } if table == name => rows = rows.and(deleted.clone().complement()),
+                Step::MarkRows {
+                    table,
+                    rows: marked,
+                    columns,
+                    ..
+                } if table == name => rows = rows.before_marking(marked, columns),
+                Step::Truncate(table) | Step::Empty(table) if table == name => return RowSet::Empty,
+                Step::Rename(pairs) => {
+                    name = pairs
+                        .iter()
+                        .rfold(name, |name, (from, to)| if name == to { from } else { name })
+                }
+                _ => {}
+            }
+        }
+        rows
+    }
+
     fn search(&self, name: &TableName, rows: RowSet, includes_uncommitted: bool) -> Planned<bool> {
+        let rows = self.before_steps(name, rows);
         let PendingTable::Stored(name, _) = &*self.state(name) else {
             return Ok(false);
         };
-        let search = RowSearch {
+        let search = RowProbe {
             rows,
             includes_uncommitted,
         };
-        let read = |table: &ObservedTable| Some(table.searches.iter().find(|(done, _)| *done == search)?.1);
+        let read = |table: &FoundTable| Some(table.searches.iter().find(|(done, _)| *done == search)?.1);
         self.fact(name, read, |name| Question::Search(name, search.clone()))
     }
 
@@ -190,7 +244,7 @@ impl<'a> Draft<'a> {
         self.fact(name, |table| table.checksum, Question::Checksum)
     }
 
-    pub(super) fn writers_of_other_jobs(&self, name: &TableName) -> Planned<&'a [(JobId, TableSchema)]> {
+    pub(super) fn writers_of_other_jobs(&self, name: &TableName) -> Planned<&'a [(JobId, SourceTable)]> {
         self.fact(name, |table| table.writers.as_deref(), Question::Writers)
     }
 

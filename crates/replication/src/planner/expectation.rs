@@ -4,7 +4,7 @@ use itertools::Itertools;
 use peer_schema::definition::compare::{DefinitionDifference, Discrepancy, TablePart, differences};
 use peer_schema::definition::{ChangeIntent, ServerVersion, TableChange, TableDefinition};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, TableSchema, compatibility};
+use peer_schema::table::{Column, SourceTable, compatibility};
 
 use crate::diagnostic::redactable::Redactable;
 use crate::diagnostic::{Action, Diagnostic, ErrorCode};
@@ -19,31 +19,28 @@ const SHOWN_MAX: usize = 2_000;
 #[expect(clippy::large_enum_variant, reason = "a step holds it in a box")]
 pub enum Expectation {
     Created {
-        cause: Cause,
+        cause: CitedStatement,
         definition: TableDefinition,
     },
     /// Only the parts that the change touches are compared.
     Changed {
-        cause: Cause,
+        cause: CitedStatement,
         before: TableDefinition,
         after: TableDefinition,
         intent: ChangeIntent,
     },
     /// The table can store the rows of `table`. If it cannot, `fix` is the advice.
-    Suitable {
-        table: TableSchema,
-        fix: Action,
-    },
+    Suitable { table: SourceTable, fix: Action },
 }
 
 /// The source's statement, for a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cause {
+pub struct CitedStatement {
     gtid: String,
     statement: Redactable,
 }
 
-impl Cause {
+impl CitedStatement {
     pub(super) fn new(ddl: &Ddl) -> Self {
         Self {
             gtid: ddl.gtid.to_string(),
@@ -109,21 +106,22 @@ impl Expectation {
 /// Checks that the existing table `found` can store the rows of `table`, and commits them together with the job's progress. Only the
 /// columns and the key are compared, because whoever created it may have omitted features that the server does not support.
 pub(super) fn require_suitable(
-    table: &TableSchema,
+    table: &SourceTable,
     found: &TableDefinition,
     server: ServerVersion,
     fix: Option<&Action>,
 ) -> Result<(), Diagnostic> {
+    let name = table.target_name();
     if let Some(engine) = &found.engine {
-        let fix = Action::convert_to_innodb(&table.name);
-        return Err(unsuitable(&table.name, format!("engine {engine}"), "engine InnoDB", fix));
+        let fix = Action::convert_to_innodb(name);
+        return Err(unsuitable(name, format!("engine {engine}"), "engine InnoDB", fix));
     }
     let mismatches = mismatches(table, found, server);
     if mismatches.is_empty() {
         return Ok(());
     }
     Err(unsuitable(
-        &table.name,
+        name,
         mismatches.join(", "),
         "the same columns and key as the source table (wider column types are allowed)",
         fix.cloned().unwrap_or_else(|| ALTER_TO_MATCH.into()),
@@ -133,9 +131,10 @@ pub(super) fn require_suitable(
 pub(super) const ALTER_TO_MATCH: &str = "alter the table on the target to match the source's definition";
 
 /// Returns how the columns and the key of `found` differ from what `table` needs.
-pub(super) fn mismatches(table: &TableSchema, found: &TableDefinition, server: ServerVersion) -> Vec<String> {
+pub(super) fn mismatches(source: &SourceTable, found: &TableDefinition, server: ServerVersion) -> Vec<String> {
+    let table = &source.live_target_definition();
     let wanted = compatibility::stored_columns(&table.columns, server);
-    let columns = compatibility::in_required_order(Column::all(found), &wanted, table.contract().kind());
+    let columns = compatibility::in_required_order(Column::all(found), &wanted, source.contract().kind());
     let mut mismatches = compatibility::column_differences(&wanted, &columns, &found.required_columns());
     mismatches.extend(compatibility::rounding_differences(&table.definition, found));
     mismatches.extend(compatibility::key_difference(table, found));

@@ -4,40 +4,40 @@ use std::collections::{HashMap, HashSet};
 
 use peer_schema::definition::TableDefinition;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::contract::RowSet;
 use crate::ddl::takeover::JournalEntry;
 use crate::ids::JobId;
 
 /// `None` until it has been read.
-pub(super) type Fact<T> = Option<T>;
+pub(super) type MaybeRead<T> = Option<T>;
 
 /// The answers so far. All names are those of target tables.
 #[derive(Debug, Default)]
 pub struct TargetFacts {
-    tables: HashMap<TableName, ObservedTable>,
+    tables: HashMap<TableName, FoundTable>,
     /// The job's unfinished schema change.
-    pub journal: Fact<Option<JournalEntry>>,
+    pub journal: MaybeRead<Option<JournalEntry>>,
     /// Whether the `RENAME` of that schema change has run.
-    pub is_renamed: Fact<bool>,
+    pub is_renamed: MaybeRead<bool>,
     /// The tables for which the job has a `Notice::SharedTable`.
-    pub shared_tables: Fact<HashSet<TableName>>,
+    pub shared_tables: MaybeRead<HashSet<TableName>>,
     /// Whether the server ignores the case of table names.
-    pub folds_names: Fact<bool>,
+    pub folds_names: MaybeRead<bool>,
 }
 
 #[derive(Debug, Default)]
-pub struct ObservedTable {
+pub struct FoundTable {
     /// Whether a table or a view has this name.
-    pub exists: Fact<bool>,
-    pub definition: Fact<Option<TableDefinition>>,
+    pub exists: MaybeRead<bool>,
+    pub definition: MaybeRead<Option<TableDefinition>>,
     /// The source tables that other jobs replicate into a table of this name, in any lettercase.
-    pub writers: Fact<Vec<(JobId, TableSchema)>>,
+    pub writers: MaybeRead<Vec<(JobId, SourceTable)>>,
     /// Whether each search has found a row.
-    pub searches: Vec<(RowSearch, bool)>,
-    pub row_count: Fact<u64>,
-    pub checksum: Fact<u64>,
+    pub searches: Vec<(RowProbe, bool)>,
+    pub row_count: MaybeRead<u64>,
+    pub checksum: MaybeRead<u64>,
     /// Whether no other job can alter the table until this one has committed.
     pub is_locked: bool,
     /// Whether `Step::CreateInParallel` has created the table. The other facts still describe the time before that.
@@ -47,7 +47,7 @@ pub struct ObservedTable {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RowSearch {
+pub struct RowProbe {
     pub rows: RowSet,
     /// Whether to find uncommitted rows too, for whose commit a schema change would wait.
     pub includes_uncommitted: bool,
@@ -63,7 +63,7 @@ pub enum Refusal {
     RebuiltTable,
 }
 
-/// Each variant stands for a field of `TargetFacts` or `ObservedTable`. Questions must be answered in their order, because a lock
+/// Each variant stands for a field of `TargetFacts` or `FoundTable`. Questions must be answered in their order, because a lock
 /// outdates the earlier answers, and because all jobs must take their locks in the same order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Question {
@@ -75,25 +75,25 @@ pub enum Question {
     Writers(TableName),
     Exists(TableName),
     Definition(TableName),
-    Search(TableName, RowSearch),
+    Search(TableName, RowProbe),
     RowCount(TableName),
     Checksum(TableName),
 }
 
 impl TargetFacts {
-    pub(super) fn table(&self, name: &TableName) -> Option<&ObservedTable> {
+    pub(super) fn table(&self, name: &TableName) -> Option<&FoundTable> {
         self.tables.get(name)
     }
 
-    pub fn table_mut(&mut self, name: &TableName) -> &mut ObservedTable {
+    pub fn table_mut(&mut self, name: &TableName) -> &mut FoundTable {
         self.tables.entry(name.clone()).or_default()
     }
 
     /// Records a lock. Until now, another job could change the table and its own record of it.
     pub fn lock(&mut self, name: &TableName) {
-        *self.table_mut(name) = ObservedTable {
+        *self.table_mut(name) = FoundTable {
             is_locked: true,
-            ..ObservedTable::default()
+            ..FoundTable::default()
         };
         self.shared_tables = None;
     }
@@ -102,13 +102,13 @@ impl TargetFacts {
         self.tables.iter().filter(|(_, table)| table.is_locked).map(|(name, _)| name)
     }
 
-    /// Forgets what the job's own change to a table may have outdated.
-    pub(super) fn forget(&mut self, name: &TableName) {
+    /// Forgets what a change to a table may have outdated.
+    pub fn forget(&mut self, name: &TableName) {
         if let Some(table) = self.tables.get_mut(name) {
-            *table = ObservedTable {
+            *table = FoundTable {
                 writers: table.writers.take(),
                 is_locked: table.is_locked,
-                ..ObservedTable::default()
+                ..FoundTable::default()
             };
         }
     }

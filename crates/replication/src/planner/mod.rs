@@ -1,6 +1,6 @@
 //! Decides what happens to a target table (docs/algorithms/planner.md).
 //!
-//! [`plan`] turns an [`Event`] and the [`TargetFacts`] into a list of [`Step`]s. It starts without facts, and asks for those that it
+//! [`plan`] turns an [`PlannerEvent`] and the [`TargetFacts`] into a list of [`Step`]s. It starts without facts, and asks for those that it
 //! needs. The caller reads them, plans again, runs the steps in order, and commits the outcome.
 //!
 //! | Event | When |
@@ -36,10 +36,10 @@ mod table_set;
 mod writers;
 
 pub use copy_events::{AbandonedStaging, Clearing, CopyRestart, RestartedCopy, StagingEnd, StagingStart};
-pub use draft::{Draft, Event, plan};
-pub use expectation::{Cause, Expectation};
-pub use facts::{ObservedTable, Question, Refusal, RowSearch, TargetFacts};
-pub use plan::{Halt, Plan, PlanNote, TargetSettings};
+pub use draft::{Draft, PlannerEvent, plan};
+pub use expectation::{CitedStatement, Expectation};
+pub use facts::{FoundTable, Question, Refusal, RowProbe, TargetFacts};
+pub use plan::{Halt, PlanNote, TargetPlan, TargetSettings};
 pub use schema_change::{DdlMode, DdlRequest, RebuildStart, SchemaChange};
 pub use step::{Destruction, Notice, Step, TableAlteration};
 pub use stops::{ProtectedRows, lost_rows_diagnostic, require_features, schema_change_diagnostic};

@@ -47,7 +47,7 @@ impl TargetSettings {
 }
 
 #[derive(Debug)]
-pub struct Plan<T> {
+pub struct TargetPlan<T> {
     pub steps: Vec<Step>,
     pub notes: Vec<PlanNote>,
     /// What the job must record once the steps have run.
@@ -63,7 +63,7 @@ pub struct PlanNote {
     pub reason: Option<Redactable>,
 }
 
-impl<T> Plan<T> {
+impl<T> TargetPlan<T> {
     /// Returns the steps that remain if the plan replaces one that has failed after the steps `done`.
     pub fn steps_after(&self, done: &[Step]) -> &[Step] {
         let common = self.steps.iter().zip(done).take_while(|(step, done)| step == done).count();
@@ -87,7 +87,7 @@ impl<T> Plan<T> {
     }
 }
 
-impl<T> fmt::Display for Plan<T> {
+impl<T> fmt::Display for TargetPlan<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (number, step) in (1..).zip(&self.steps) {
             writeln!(f, "{number}. {step}")?;

@@ -8,7 +8,7 @@ use peer_schema::filter::RowFilter;
 use peer_schema::quote;
 use peer_schema::sql::name::has_name;
 use peer_schema::table::compatibility::key_difference;
-use peer_schema::table::{Column, RowProvenance, TableSchema, TargetRole};
+use peer_schema::table::{Column, RowProvenance, SourceTable, TargetRole, TargetTable};
 
 use crate::contract::{ForeignParts, RowSet};
 use crate::diagnostic::{Action, Remedy};
@@ -38,8 +38,8 @@ pub(super) struct CopyStart {
 /// Prepares the existing target table of `table`, and updates `table.state`. `known` is the definition that the job had for it.
 pub(super) fn prepare(
     draft: &mut Draft<'_>,
-    known: Option<&TableSchema>,
-    table: &mut TableSchema,
+    known: Option<&SourceTable>,
+    table: &mut SourceTable,
     others: &[Writer],
 ) -> Planned<CopyStart> {
     let server = draft.settings.server;
@@ -57,7 +57,7 @@ pub(super) fn prepare(
     if known.is_some_and(|known| known.state.is_staged) {
         return Ok(stage(draft, known, table));
     }
-    let on_target = table.live_target_definition().into_owned();
+    let on_target = table.live_target_definition();
     let mut wanted = on_target.translated(server);
     let mut recorded = known.map(|known| known.live_target_definition().translated(server));
     if let Some(recorded) = &mut recorded {
@@ -66,7 +66,7 @@ pub(super) fn prepare(
     let protected = known.map(|known| protected_columns(known, table, policy)).unwrap_or_default();
     let foreign = ForeignParts::new(table, &current, &recorded.iter().chain([&wanted]).collect::<Vec<_>>());
     let tenancy = Tenancy::new(table, writers::tenancy(draft, known.unwrap_or(table), others)?.occupancy);
-    let key_event = known.and_then(|known| missed_key_event(&known.live_target_definition(), &on_target));
+    let key_event = known.and_then(|known| missed_key_event(known, table));
     let is_rewritten = key_event == Some(TableEvent::RewriteKey);
     let other_key = if let Some(difference) = key_difference(&on_target, &current) {
         Some(difference)
@@ -114,8 +114,8 @@ pub(super) fn prepare(
     let fix = Action::manual("remove these differences with ALTER TABLE on the target").then(Remedy::ResyncKeepingPosition);
     let alteration = alteration(&on_target, expected, safeguards::resync_mode(table, tenancy));
     if alteration.statement().is_some() {
-        alter(draft, alteration, on_target, fix)?;
-    } else if let Err(misfit) = expectation::require_suitable(&on_target, &current, server, Some(&fix)) {
+        alter(draft, alteration, table, fix)?;
+    } else if let Err(misfit) = expectation::require_suitable(table, &current, server, Some(&fix)) {
         return if may_replace {
             Ok(stage(draft, known, table))
         } else {
@@ -131,7 +131,7 @@ pub(super) fn prepare(
 }
 
 /// Keeps the target from reusing a value that the source has used up. `current` is the real definition.
-pub(super) fn raise_counter(draft: &mut Draft<'_>, table: &TableSchema, current: &TableDefinition) -> Planned<()> {
+pub(super) fn raise_counter(draft: &mut Draft<'_>, table: &SourceTable, current: &TableDefinition) -> Planned<()> {
     match table.live_target_definition().definition.counter {
         Some(next) if current.counter.unwrap_or(1) < next => draft.push(Step::RaiseCounter {
             table: table.target_name().clone(),
@@ -142,13 +142,13 @@ pub(super) fn raise_counter(draft: &mut Draft<'_>, table: &TableSchema, current:
 }
 
 /// Lets the table of other shards accept the rows of the new shard `table` too. Returns whether that takes a statement.
-pub(super) fn admit_shard(draft: &mut Draft<'_>, table: &TableSchema, others: &[Writer]) -> Planned<bool> {
+pub(super) fn admit_shard(draft: &mut Draft<'_>, table: &SourceTable, others: &[Writer]) -> Planned<bool> {
     let server = draft.settings.server;
-    let on_target = table.live_target_definition().into_owned();
+    let on_target = table.live_target_definition();
     let Some(current) = draft.definition(&on_target.name)? else {
         return Ok(false);
     };
-    if key_difference(&on_target, &current).is_some() || expectation::mismatches(&on_target, &current, server).is_empty() {
+    if key_difference(&on_target, &current).is_some() || expectation::mismatches(table, &current, server).is_empty() {
         return Ok(false);
     }
     let reconciliation = Reconciliation {
@@ -166,11 +166,11 @@ pub(super) fn admit_shard(draft: &mut Draft<'_>, table: &TableSchema, others: &[
         .expected()
         .map_err(|conflict| safeguards::column_conflict(draft, table, others, &current, &conflict))?;
     let alteration = alteration(&on_target, expected, LOSSLESS_MODE);
-    alter(draft, alteration, on_target, expectation::ALTER_TO_MATCH.into())?;
+    alter(draft, alteration, table, expectation::ALTER_TO_MATCH.into())?;
     Ok(true)
 }
 
-fn alteration(on_target: &TableSchema, expected: ExpectedTable, sql_mode: u64) -> TableAlteration {
+fn alteration(on_target: &TargetTable, expected: ExpectedTable, sql_mode: u64) -> TableAlteration {
     TableAlteration {
         table: on_target.name.clone(),
         current: expected.before.clone(),
@@ -186,15 +186,18 @@ fn alteration(on_target: &TableSchema, expected: ExpectedTable, sql_mode: u64) -
     }
 }
 
-fn alter(draft: &mut Draft<'_>, alteration: TableAlteration, on_target: TableSchema, fix: Action) -> Planned<()> {
+fn alter(draft: &mut Draft<'_>, alteration: TableAlteration, table: &SourceTable, fix: Action) -> Planned<()> {
     draft.push(Step::Alter(Box::new(alteration)))?;
     draft.push(Step::Expect {
-        table: on_target.name.clone(),
-        expectation: Box::new(Expectation::Suitable { table: on_target, fix }),
+        table: table.target_name().clone(),
+        expectation: Box::new(Expectation::Suitable {
+            table: table.clone(),
+            fix,
+        }),
     })
 }
 
-fn stage(draft: &mut Draft<'_>, known: Option<&TableSchema>, table: &mut TableSchema) -> CopyStart {
+fn stage(draft: &mut Draft<'_>, known: Option<&SourceTable>, table: &mut SourceTable) -> CopyStart {
     let message = "the table cannot be resynchronized in place, and is copied into a staging table";
     draft.inform(table.target_name(), message, None);
     table.choose_plain_columns(draft.settings.server);
@@ -208,7 +211,7 @@ fn stage(draft: &mut Draft<'_>, known: Option<&TableSchema>, table: &mut TableSc
 
 /// Amends the contract of `table` if its rule has another boundary than that of `known`. `is_requested` means that an operator has
 /// declared the rows within the new boundary to be the job's.
-pub(super) fn move_boundary(draft: &Draft<'_>, known: &TableSchema, table: &mut TableSchema, is_requested: bool) -> Planned<()> {
+pub(super) fn move_boundary(draft: &Draft<'_>, known: &SourceTable, table: &mut SourceTable, is_requested: bool) -> Planned<()> {
     let former = known.contract().boundary().map(str::to_owned);
     if former.as_deref() == table.contract().boundary() {
         return Ok(());
@@ -238,7 +241,7 @@ pub(super) fn move_boundary(draft: &Draft<'_>, known: &TableSchema, table: &mut 
 }
 
 /// Stops if a resynchronization would overwrite values in `claimed`, the columns that only the target had.
-fn require_unused_columns(draft: &Draft<'_>, known: &TableSchema, current: &TableDefinition, claimed: &[String]) -> Planned<()> {
+fn require_unused_columns(draft: &Draft<'_>, known: &SourceTable, current: &TableDefinition, claimed: &[String]) -> Planned<()> {
     // Another writer of the same rows may have added the column for the source.
     if known.contract().target() == TargetRole::Active || known.contract().history().provenance == RowProvenance::Mixed {
         return Ok(());
@@ -259,7 +262,7 @@ fn require_unused_columns(draft: &Draft<'_>, known: &TableSchema, current: &Tabl
 }
 
 /// Stops if the table has rows that are marked as deleted in a column that its new rule does not use. They would count as surplus.
-fn require_no_marked_rows(draft: &Draft<'_>, known: &TableSchema, table: &TableSchema, current: &TableDefinition) -> Planned<()> {
+fn require_no_marked_rows(draft: &Draft<'_>, known: &SourceTable, table: &SourceTable, current: &TableDefinition) -> Planned<()> {
     let old = known.transforms().deleted_at().filter(|old| current.column(old).is_some());
     let Some(old) = old.filter(|old| table.transforms().deleted_at() != Some(old)) else {
         return Ok(());

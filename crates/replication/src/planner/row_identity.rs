@@ -2,19 +2,18 @@
 
 use peer_schema::definition::{ChangeIntent, Index, TableDefinition};
 use peer_schema::filter::RowFilter;
-use peer_schema::table::{Column, TableSchema};
+use peer_schema::table::{Column, SourceTable};
 
 use crate::contract::keeps_values;
 use crate::planner::rules::TableEvent;
 
-/// Returns the event if a change affects what identifies the job's rows. The tables are results of
-/// `TableSchema::live_target_definition`, and `intent` has the columns that the target renames.
-pub(super) fn key_event(before: &TableSchema, after: &TableSchema, intent: &ChangeIntent, is_safe: bool) -> Option<TableEvent> {
-    let old_key = before.key_names();
+/// Returns the event if a change affects what identifies the job's rows. `intent` has the columns that the target renames.
+pub(super) fn key_event(before: &SourceTable, after: &SourceTable, intent: &ChangeIntent, is_safe: bool) -> Option<TableEvent> {
+    let old_key = before.live_target_definition().key_names();
     let has_same_key = old_key
         .iter()
         .map(|name| intent.new_column_name(name).to_lowercase())
-        .eq(after.key_names());
+        .eq(after.live_target_definition().key_names());
     if is_safe {
         return (!has_same_key).then_some(TableEvent::RedefineKey);
     }
@@ -22,17 +21,16 @@ pub(super) fn key_event(before: &TableSchema, after: &TableSchema, intent: &Chan
 }
 
 /// Like `key_event`, for changes that the job has not seen.
-pub(super) fn missed_key_event(before: &TableSchema, after: &TableSchema) -> Option<TableEvent> {
+pub(super) fn missed_key_event(before: &SourceTable, after: &SourceTable) -> Option<TableEvent> {
     let intent = ChangeIntent::default();
     key_event(before, after, &intent, keeps_identity(before, after, &intent))
 }
 
 /// Whether the columns of the old key and of the boundary keep their values.
-fn keeps_identity(before: &TableSchema, after: &TableSchema, intent: &ChangeIntent) -> bool {
-    let boundary = before
-        .contract()
-        .boundary()
-        .and_then(|boundary| RowFilter::new(boundary, before).ok());
+fn keeps_identity(before: &SourceTable, after: &SourceTable, intent: &ChangeIntent) -> bool {
+    let contract = before.contract();
+    let (before, after) = (&before.live_target_definition(), &after.live_target_definition());
+    let boundary = contract.boundary().and_then(|boundary| RowFilter::new(boundary, before).ok());
     let key = before.key.iter().flat_map(|key| key.columns.iter().copied());
     let mut identifying = key.chain(boundary.iter().flat_map(RowFilter::columns_at));
     identifying.all(|at| keeps_values(before, at, after, intent))
@@ -54,7 +52,7 @@ mod tests {
 
     #[test]
     fn only_a_wider_boundary_column_keeps_the_identity_of_rows() {
-        let slice = |column| table(column, "where = 'v < 9'").live_target_definition().into_owned();
+        let slice = |column| table(column, "where = 'v < 9'");
         assert_eq!(missed_key_event(&slice("v int"), &slice("v bigint")), None);
         assert_eq!(
             missed_key_event(&slice("v int"), &slice("v tinyint")),

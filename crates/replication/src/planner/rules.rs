@@ -2,7 +2,7 @@
 //!
 //! `docs/reference/table-kinds.md` is generated from them, and `tests/contracts/` runs each cell of that page on real servers.
 
-use peer_schema::table::{DeletedRows, OwnedRows, TableAttributes, TableSchema, TargetRole};
+use peer_schema::table::{DeletedRows, OwnedRows, SourceTable, TableAttributes, TargetRole};
 
 /// Who else has rows in a target table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
@@ -76,7 +76,7 @@ pub(super) struct Tenancy {
 }
 
 impl Tenancy {
-    pub(super) fn new(table: &TableSchema, occupancy: Occupancy) -> Self {
+    pub(super) fn new(table: &SourceTable, occupancy: Occupancy) -> Self {
         Self {
             attributes: TableAttributes::of(table),
             occupancy,

@@ -4,7 +4,7 @@ use peer_schema::definition::{ServerVersion, TableChange, TableDefinition, sql_m
 use peer_schema::filter::RowFilter;
 use peer_schema::quote;
 use peer_schema::sql::name::{TableName, has_name};
-use peer_schema::table::{TableSchema, TargetRole};
+use peer_schema::table::{SourceTable, TargetRole};
 
 use crate::contract::{ForeignParts, RowSet, SurplusRows, affected_by_gap, holds_only_current_rows, surplus_rows};
 use crate::diagnostic::redactable::Redactable;
@@ -14,7 +14,7 @@ use crate::planner::plan::{Halt, Planned};
 use crate::planner::reconciliation::ColumnConflict;
 use crate::planner::rules::Tenancy;
 use crate::planner::stops::unsuitable;
-use crate::planner::writers::Writer;
+use crate::planner::writers::{Writer, next_recreation};
 
 /// No value is changed silently, and zero dates are accepted.
 pub(super) const LOSSLESS_MODE: u64 =
@@ -22,7 +22,7 @@ pub(super) const LOSSLESS_MODE: u64 =
 
 /// Returns the `sql_mode` for altering a table that is resynchronized afterwards. Values may be truncated only if the source has them
 /// all.
-pub(super) fn resync_mode(table: &TableSchema, tenancy: Tenancy) -> u64 {
+pub(super) fn resync_mode(table: &SourceTable, tenancy: Tenancy) -> u64 {
     if tenancy.is_restorable() && surplus_rows(table) == SurplusRows::Deleted {
         LOSSLESS_MODE & !sql_mode::STRICT_ALL_TABLES
     } else {
@@ -31,7 +31,7 @@ pub(super) fn resync_mode(table: &TableSchema, tenancy: Tenancy) -> u64 {
 }
 
 /// Describes what a new copy would lack, apart from other writers' rows; `None` if nothing.
-pub(super) fn discarded_by_replacement(table: &TableSchema, foreign: &ForeignParts, server: ServerVersion) -> Option<String> {
+pub(super) fn discarded_by_replacement(table: &SourceTable, foreign: &ForeignParts, server: ServerVersion) -> Option<String> {
     if let Some(part) = &foreign.lost_by_staging {
         return Some(format!("{part}, which only the target has"));
     }
@@ -43,12 +43,12 @@ pub(super) fn discarded_by_replacement(table: &TableSchema, foreign: &ForeignPar
 }
 
 /// Whether the job may replace a table with a new copy without asking.
-pub(super) fn may_replace(table: &TableSchema, tenancy: Tenancy, foreign: &ForeignParts, server: ServerVersion) -> bool {
+pub(super) fn may_replace(table: &SourceTable, tenancy: Tenancy, foreign: &ForeignParts, server: ServerVersion) -> bool {
     tenancy.is_replaceable() && discarded_by_replacement(table, foreign, server).is_none()
 }
 
 /// Stops if the live table has received a row outside the job's boundary while its staging table was filled.
-pub(super) fn require_no_outside_rows(draft: &Draft<'_>, table: &TableSchema) -> Planned<()> {
+pub(super) fn require_no_outside_rows(draft: &Draft<'_>, table: &SourceTable) -> Planned<()> {
     let name = table.target_name();
     let Some(replaced) = &table.state.replaced_rows else {
         return Ok(());
@@ -56,7 +56,7 @@ pub(super) fn require_no_outside_rows(draft: &Draft<'_>, table: &TableSchema) ->
     let Some(live) = draft.definition(name)? else {
         return Ok(());
     };
-    let filter = RowFilter::new(replaced, &TableSchema::defined(name.clone(), live));
+    let filter = RowFilter::new(replaced, &SourceTable::defined(name.clone(), live));
     let replaced = filter.map_or(RowSet::Empty, |filter| RowSet::matching(replaced, &filter));
     if !draft.may_have_rows(name, replaced.complement())? {
         return Ok(());
@@ -69,9 +69,9 @@ pub(super) fn require_no_outside_rows(draft: &Draft<'_>, table: &TableSchema) ->
 /// certain to have the same result as those changes. `tables` are all of the job's, and `successor` is `None` if the table is gone.
 pub(super) fn at_risk_in_gap(
     draft: &Draft<'_>,
-    tables: &[TableSchema],
+    tables: &[SourceTable],
     name: &TableName,
-    successor: Option<&TableSchema>,
+    successor: Option<&SourceTable>,
 ) -> Planned<Option<String>> {
     for table in affected_by_gap(tables, name) {
         let target = table.target_name();
@@ -108,7 +108,7 @@ pub(super) fn at_risk_in_gap(
 }
 
 /// Describes a target table for a message, as in "shop.t (archive) also has rows from table shop.u of this job".
-pub(super) fn describe(table: &TableSchema, others: &[Writer]) -> String {
+pub(super) fn describe(table: &SourceTable, others: &[Writer]) -> String {
     let rows = others.first().map_or_else(
         || "may have rows that the source cannot restore".into(),
         |other| format!("also has rows from {}", other.who()),
@@ -118,7 +118,10 @@ pub(super) fn describe(table: &TableSchema, others: &[Writer]) -> String {
 
 /// Returns the fix that moves a table out of the way, to a name that no earlier backup has.
 pub(super) fn move_to_backup(draft: &Draft<'_>, table: &TableName) -> Planned<Action> {
-    let mut number = 1;
+    move_to_backup_from(draft, table, 1)
+}
+
+fn move_to_backup_from(draft: &Draft<'_>, table: &TableName, mut number: u32) -> Planned<Action> {
     while draft.exists(&backup_name(table, number))? {
         number += 1;
     }
@@ -126,12 +129,13 @@ pub(super) fn move_to_backup(draft: &Draft<'_>, table: &TableName) -> Planned<Ac
 }
 
 /// Returns the fix for a change that the table's other rows cannot follow.
-pub(super) fn set_aside(draft: &Draft<'_>, table: &TableSchema, others: &[Writer]) -> Planned<Action> {
+pub(super) fn set_aside(draft: &Draft<'_>, table: &SourceTable, others: &[Writer]) -> Planned<Action> {
     // The operator may have set it aside for another job.
     if !draft.exists(table.target_name())? {
         return Ok(Remedy::Resync.into());
     }
-    let mut fix = move_to_backup(draft, table.target_name())?;
+    // The job's account may not see earlier backups.
+    let mut fix = move_to_backup_from(draft, table.target_name(), next_recreation(table, others).get())?;
     if table.contract().target() == TargetRole::Active {
         fix = Action::sql("SET sql_log_bin = 0").then(fix);
     }
@@ -150,7 +154,7 @@ pub(super) fn set_aside(draft: &Draft<'_>, table: &TableSchema, others: &[Writer
 /// `current` is the real definition of the target table.
 pub(super) fn column_conflict(
     draft: &Draft<'_>,
-    table: &TableSchema,
+    table: &SourceTable,
     others: &[Writer],
     current: &TableDefinition,
     conflict: &ColumnConflict,

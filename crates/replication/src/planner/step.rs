@@ -5,7 +5,7 @@ use std::fmt;
 use itertools::Itertools;
 use peer_schema::definition::{ChangeIntent, DdlSession, ForeignKey, TableChange, TableDefinition};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::TargetTable;
 
 use crate::contract::RowSet;
 use crate::ddl::rebuild::RebuildDefinitions;
@@ -40,16 +40,16 @@ pub enum Step {
     },
     /// `related` has the existing tables that may be its parents or children.
     CreateTable {
-        table: Box<TableSchema>,
-        related: Vec<TableSchema>,
+        table: Box<TargetTable>,
+        related: Vec<TargetTable>,
     },
     /// Creates as many of these tables as the server accepts without knowing their related tables.
-    CreateInParallel(Vec<TableSchema>),
+    CreateInParallel(Vec<TargetTable>),
     /// Creates the table's staging table, with the live table's constraints and with those of its indexes that `foreign_indexes` names.
     CreateStagingTable {
-        table: Box<TableSchema>,
+        table: Box<TargetTable>,
         foreign_indexes: Vec<String>,
-        related: Vec<TableSchema>,
+        related: Vec<TargetTable>,
     },
     Alter(Box<TableAlteration>),
     /// Has the effect of `Alter`, by swapping in the table that was rebuilt during an online schema change.
@@ -72,7 +72,7 @@ pub enum Step {
     Rename(Vec<(TableName, TableName)>),
     /// Drops the table's foreign keys and the checks that the job has given it. `only` limits that to some names.
     ReleaseConstraints {
-        table: Box<TableSchema>,
+        table: Box<TargetTable>,
         only: Option<Vec<String>>,
     },
     /// Gives the foreign key with the name of `key` this definition, if the table has such a key.
@@ -90,14 +90,14 @@ pub enum Step {
     UpdateReferences {
         parent: TableName,
         replacement: TableName,
-        children: Vec<TableSchema>,
+        children: Vec<TargetTable>,
     },
     /// Replaces the table with its staging table, if that still exists.
     SwapStagingTable(TableName),
     /// Drops the staging table of this table.
     DropStagingTable(TableName),
     /// Adds those of the table's constraints that it lacks and accepts.
-    RestoreConstraints(Box<TableSchema>),
+    RestoreConstraints(Box<TargetTable>),
     DropTable(TableName),
     Truncate(TableName),
     /// Like `Truncate`, but deletes the rows in batches instead of blocking readers.

@@ -2,7 +2,7 @@
 
 use peer_schema::definition::{ServerVersion, for_target};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::{SourceTable, TargetTable};
 
 use crate::diagnostic::redactable::Redactable;
 use crate::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
@@ -37,7 +37,7 @@ pub fn schema_change_diagnostic(
 
 /// # Errors
 /// The target table has a feature for which the server has no equivalent.
-pub fn require_features(table: &TableSchema, server: ServerVersion) -> Result<(), Diagnostic> {
+pub fn require_features(table: &TargetTable, server: ServerVersion) -> Result<(), Diagnostic> {
     let missing = for_target(&table.definition, &table.name.table, server).missing;
     if missing.is_empty() {
         return Ok(());
@@ -92,7 +92,7 @@ impl ProtectedRows {
 }
 
 /// Returns the diagnostic for a source table that has a `Notice::LostRows`.
-pub fn lost_rows_diagnostic(table: &TableSchema) -> Diagnostic {
+pub fn lost_rows_diagnostic(table: &SourceTable) -> Diagnostic {
     let found = format!("that it was dropped, and created again without the rows of {}", table.name);
     unsuitable(table.target_name(), found, "the rows of every shard", Remedy::ResyncTable).with_table(table.target_name())
 }

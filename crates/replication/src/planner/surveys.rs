@@ -2,18 +2,18 @@
 
 use itertools::Itertools;
 use peer_schema::definition::{Index, IndexKind, TableDefinition};
-use peer_schema::table::{ResyncCommand, RowProvenance, TableSchema};
+use peer_schema::table::{ResyncCommand, RowProvenance, SourceTable};
 
 use crate::contract::{ForeignParts, RowSet, SurplusRows, owned_rows, protects_outside_rows, surplus_rows};
-use crate::planner::draft::{Draft, Event};
+use crate::planner::draft::{Draft, PlannerEvent};
 use crate::planner::plan::{Planned, gather};
 use crate::planner::writers::{self, TargetIndex, Writer};
 
 /// The rows of `table` are about to be compared with the source's. `tables` are all of the job's.
 #[derive(Debug)]
 pub struct RowComparison<'a> {
-    pub tables: &'a [TableSchema],
-    pub table: &'a TableSchema,
+    pub tables: &'a [SourceTable],
+    pub table: &'a SourceTable,
 }
 
 /// What a resynchronization may do with the rows of a target table.
@@ -35,7 +35,7 @@ pub struct RepairLimits {
     pub relaxable_keys: Vec<Index>,
 }
 
-impl Event for RowComparison<'_> {
+impl PlannerEvent for RowComparison<'_> {
     type Outcome = RepairLimits;
 
     fn draft(&self, draft: &mut Draft<'_>) -> Planned<RepairLimits> {
@@ -72,11 +72,11 @@ impl Event for RowComparison<'_> {
 /// A row of `table` has collided with an existing one. The outcome names the shards that may have written that row, if there are any.
 #[derive(Debug)]
 pub struct KeyCollision<'a> {
-    pub tables: &'a [TableSchema],
-    pub table: &'a TableSchema,
+    pub tables: &'a [SourceTable],
+    pub table: &'a SourceTable,
 }
 
-impl Event for KeyCollision<'_> {
+impl PlannerEvent for KeyCollision<'_> {
     type Outcome = Option<String>;
 
     fn draft(&self, draft: &mut Draft<'_>) -> Planned<Option<String>> {
@@ -98,12 +98,12 @@ impl Event for KeyCollision<'_> {
 
 /// A reader needs the contracts that all of a job's tables have now. The outcome is these tables, in the same order.
 #[derive(Debug)]
-pub struct ContractReview<'a>(pub &'a [TableSchema]);
+pub struct ContractReview<'a>(pub &'a [SourceTable]);
 
-impl Event for ContractReview<'_> {
-    type Outcome = Vec<TableSchema>;
+impl PlannerEvent for ContractReview<'_> {
+    type Outcome = Vec<SourceTable>;
 
-    fn draft(&self, draft: &mut Draft<'_>) -> Planned<Vec<TableSchema>> {
+    fn draft(&self, draft: &mut Draft<'_>) -> Planned<Vec<SourceTable>> {
         let index = TargetIndex::new(self.0);
         gather(self.0.iter().map(|table| {
             let others = writers::others(draft, table, index.positions(table).iter().map(|position| &self.0[*position]))?;

@@ -7,16 +7,16 @@ use std::collections::{BTreeSet, HashMap};
 
 use itertools::Itertools;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{ResyncCommand, RowProvenance, TableSchema, TableState};
+use peer_schema::table::{ResyncCommand, RowProvenance, SourceTable, TableState};
 
 use crate::contract::{SurplusRows, surplus_rows};
 use crate::copy::deferred_indexes;
 use crate::ddl::DdlAction;
 use crate::diagnostic::{Action, Diagnostic, ErrorCode};
 use crate::job::backlog::UpdateGap;
-use crate::planner::admission::{self, Admission};
+use crate::planner::admission::{self, TableAdmission};
 use crate::planner::copy_events::AbandonedStaging;
-use crate::planner::draft::{Draft, Event};
+use crate::planner::draft::{Draft, PlannerEvent};
 use crate::planner::plan::{Planned, TargetSettings, gather};
 use crate::planner::resync::{self, CopyStart};
 use crate::planner::safeguards::at_risk_in_gap;
@@ -36,7 +36,7 @@ pub struct TableSetChange {
     /// `None` at the first start.
     update: Option<ScopeChange>,
     /// The job's tables after the change, beginning with those that it does not affect.
-    tables: Vec<TableSchema>,
+    tables: Vec<SourceTable>,
     index: TargetIndex,
     first_affected: usize,
     /// The position of the next table to prepare; `None` until the change has been checked.
@@ -48,7 +48,7 @@ pub struct TableSetChange {
 
 /// The outcome of one plan; `None` for the first.
 #[derive(Debug)]
-pub struct PreparedTable(Option<(TableSchema, CopyStart)>);
+pub struct PreparedTable(Option<(SourceTable, CopyStart)>);
 
 impl TableSetChange {
     /// `first` is the job's first progress, without copy rows.
@@ -69,7 +69,7 @@ impl TableSetChange {
     /// A rule needs a column whose addition `on_ddl` skips.
     pub fn update(settings: &TargetSettings, before: Progress, change: &ScopeChange) -> Result<Self, Diagnostic> {
         let change = with_contracts(settings, &before, change)?;
-        let mut tables: Vec<TableSchema> = before
+        let mut tables: Vec<SourceTable> = before
             .tables
             .iter()
             .filter(|table| !change.affects(&table.name))
@@ -88,7 +88,7 @@ impl TableSetChange {
     fn new(
         before: Progress,
         update: Option<ScopeChange>,
-        tables: Vec<TableSchema>,
+        tables: Vec<SourceTable>,
         first_affected: usize,
         copy: Vec<CopyRow>,
     ) -> Self {
@@ -106,7 +106,7 @@ impl TableSetChange {
     }
 
     /// Returns the tables that enter the job or are copied again.
-    pub fn affected_tables(&self) -> &[TableSchema] {
+    pub fn affected_tables(&self) -> &[SourceTable] {
         &self.tables[self.first_affected..]
     }
 
@@ -145,18 +145,18 @@ impl TableSetChange {
         for (by, table) in change.copied.iter_mut().zip(self.tables.drain(self.first_affected..)) {
             by.table = table;
         }
-        let is_kept = |table: &TableSchema| {
+        let is_kept = |table: &SourceTable| {
             change
                 .copied
                 .iter()
                 .any(|by| by.table.name == table.name && by.table.has_same_destination(table))
         };
-        let is_given_up = |table: &&TableSchema| table.state.is_staged && change.affects(&table.name) && !is_kept(table);
+        let is_given_up = |table: &&SourceTable| table.state.is_staged && change.affects(&table.name) && !is_kept(table);
         let given_up = self.before.tables.iter().filter(is_given_up).cloned().collect();
         (change.progress_after(self.before, self.copy), AbandonedStaging(given_up))
     }
 
-    fn others(&self, draft: &Draft<'_>, table: &TableSchema) -> Planned<Vec<Writer>> {
+    fn others(&self, draft: &Draft<'_>, table: &SourceTable) -> Planned<Vec<Writer>> {
         writers::others(
             draft,
             table,
@@ -164,7 +164,7 @@ impl TableSetChange {
         )
     }
 
-    fn known(&self, name: &TableName) -> Option<&TableSchema> {
+    fn known(&self, name: &TableName) -> Option<&SourceTable> {
         self.known.get(name).map(|position| &self.before.tables[*position])
     }
 
@@ -178,7 +178,7 @@ impl TableSetChange {
                 }
             }))?;
         }
-        let is_merged = |table: &TableSchema| -> Planned<bool> {
+        let is_merged = |table: &SourceTable| -> Planned<bool> {
             Ok(self.index.positions(table).len() > 1 || !draft.writers_of_other_jobs(table.target_name())?.is_empty())
         };
         let are_merged = gather(tables.iter().map(is_merged))?;
@@ -199,11 +199,11 @@ impl TableSetChange {
     /// given their names, which are unique in a schema, to another table. A table without a successor loses all that the job created,
     /// so that it does not block changes to its parents.
     fn drop_former_constraints(&self, draft: &mut Draft<'_>, change: &ScopeChange) -> Planned<()> {
-        let names = |table: &TableSchema| -> BTreeSet<String> {
+        let names = |table: &SourceTable| -> BTreeSet<String> {
             let definition = table.live_target_definition().translated(draft.settings.server);
             definition.constraint_names().map(str::to_owned).collect()
         };
-        let release = |table: &TableSchema| {
+        let release = |table: &SourceTable| {
             let mut candidates = self.index.positions(table).iter().map(|position| &self.tables[*position]);
             let successor = candidates.find(|next| next.target_name() == table.target_name());
             let former = &names(table) - &successor.map(names).unwrap_or_default();
@@ -214,7 +214,7 @@ impl TableSetChange {
             if writers::recorded_tenancy(&writers::refreshed(draft, table, &others)?, &others).has_other_rows() {
                 return Ok(None);
             }
-            let table = table.live_target_definition().into_owned();
+            let table = table.live_target_definition();
             let live = draft.definition(&table.name)?.unwrap_or_default();
             // After an online schema change, a key of the job may have another name on the target.
             let is_own = |key: &&_| successor.is_none() && table.definition.foreign_keys.iter().any(|own| own.is_equivalent(key));
@@ -233,7 +233,7 @@ impl TableSetChange {
         Ok(())
     }
 
-    fn prepare(&self, draft: &mut Draft<'_>, position: usize) -> Planned<(TableSchema, CopyStart)> {
+    fn prepare(&self, draft: &mut Draft<'_>, position: usize) -> Planned<(SourceTable, CopyStart)> {
         let mut table = self.tables[position].clone();
         let others = self.others(draft, &table)?;
         if let Some(known) = self.known(&table.name).filter(|known| known.has_same_destination(&table))
@@ -243,13 +243,16 @@ impl TableSetChange {
             return Ok((table, start));
         }
         table.state = TableState::default();
+        if let Some(known) = self.known(&table.name).filter(|known| known.has_same_destination(&table)) {
+            table.state.recreations = Some(writers::next_recreation(known, &others));
+        }
         let is_established = |other: &&Writer| {
-            let has_same_target = |known: &TableSchema| writers::is_spelled_alike(known.target_name(), other.table.target_name());
+            let has_same_target = |known: &SourceTable| writers::is_spelled_alike(known.target_name(), other.table.target_name());
             other.job.is_some() || self.known(&other.table.name).is_some_and(has_same_target)
         };
         let established = others.iter().filter(is_established).cloned().collect_vec();
         let is_earlier = |other: &usize| *other < position && self.tables[*other].target_name() == table.target_name();
-        let admission = Admission {
+        let admission = TableAdmission {
             others: &others,
             established: &established,
             is_in_use: !established.is_empty() || self.index.positions(&table).iter().any(is_earlier),
@@ -269,8 +272,8 @@ impl TableSetChange {
     fn resynchronize(
         &self,
         draft: &mut Draft<'_>,
-        known: &TableSchema,
-        table: &mut TableSchema,
+        known: &SourceTable,
+        table: &mut SourceTable,
         others: &[Writer],
     ) -> Planned<CopyStart> {
         // `peer resync` declares the rows within the boundary to be the job's.
@@ -304,7 +307,7 @@ impl TableSetChange {
     }
 }
 
-impl Event for TableSetChange {
+impl PlannerEvent for TableSetChange {
     type Outcome = PreparedTable;
 
     fn draft(&self, draft: &mut Draft<'_>) -> Planned<PreparedTable> {
@@ -316,14 +319,14 @@ impl Event for TableSetChange {
 }
 
 /// Creates those of the missing `tables` that need no decision.
-fn create_in_parallel<'t>(draft: &mut Draft<'_>, tables: impl Iterator<Item = &'t TableSchema>) -> Planned<()> {
+fn create_in_parallel<'t>(draft: &mut Draft<'_>, tables: impl Iterator<Item = &'t SourceTable>) -> Planned<()> {
     /// With fewer tables, another session does not pay off.
     const TABLES_MIN: usize = 8;
     let server = draft.settings.server;
     let simple = tables.filter_map(|table| {
         let mut table = table.clone();
         table.choose_plain_columns(server);
-        let on_target = table.on_target().into_owned();
+        let on_target = table.on_target();
         (table.state.plain_columns.is_empty() && require_features(&on_target, server).is_ok()).then_some(on_target)
     });
     let simple = simple.collect_vec();
@@ -354,7 +357,7 @@ fn with_contracts(settings: &TargetSettings, before: &Progress, change: &ScopeCh
         }
     }
     let wanted = change.scope.selector();
-    let recorded: HashMap<&TableName, &TableSchema> = before.tables.iter().map(|table| (&table.name, table)).collect();
+    let recorded: HashMap<&TableName, &SourceTable> = before.tables.iter().map(|table| (&table.name, table)).collect();
     for table in change.copied.iter_mut().map(|by| &mut by.table) {
         let Some(&known) = recorded.get(&table.name).filter(|known| known.has_same_destination(table)) else {
             table.state = TableState::default();

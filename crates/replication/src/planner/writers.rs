@@ -4,11 +4,12 @@
 //! another meta schema, so a rule must declare them with `merge = true`.
 
 use std::collections::HashMap;
+use std::num::NonZeroU32;
 
 use itertools::Itertools;
 use peer_schema::definition::{ColumnDefault, ColumnDefinition, ServerVersion, TableDefinition};
 use peer_schema::sql::name::{TableName, has_name};
-use peer_schema::table::{RowHistory, RowProvenance, TableAttributes, TableSchema, TargetRole};
+use peer_schema::table::{RowHistory, RowProvenance, SourceTable, TableAttributes, TargetRole};
 
 use crate::contract::{Filler, RowSet, owned_rows};
 use crate::diagnostic::Action;
@@ -27,7 +28,7 @@ use crate::scope::{RowSubset, may_collide, separate_origins};
 pub(super) struct Writer {
     /// `None` if the table belongs to this job.
     pub job: Option<JobId>,
-    pub table: TableSchema,
+    pub table: SourceTable,
 }
 
 impl Writer {
@@ -60,12 +61,12 @@ impl Writer {
 pub(super) struct TargetIndex(HashMap<TableName, Vec<usize>>);
 
 impl TargetIndex {
-    pub(super) fn new(tables: &[TableSchema]) -> Self {
+    pub(super) fn new(tables: &[SourceTable]) -> Self {
         let targets = tables.iter().map(|table| table.target_name().folded());
         Self(targets.zip(0..).into_group_map())
     }
 
-    pub(super) fn positions(&self, table: &TableSchema) -> &[usize] {
+    pub(super) fn positions(&self, table: &SourceTable) -> &[usize] {
         self.0.get(&table.target_name().folded()).map_or(&[], Vec::as_slice)
     }
 }
@@ -83,12 +84,12 @@ pub(super) fn is_spelled_alike(one: &TableName, other: &TableName) -> bool {
 /// Returns the other writers of the target table of `table`. `own` includes those of this job.
 pub(super) fn others<'t>(
     draft: &Draft<'_>,
-    table: &TableSchema,
-    own: impl IntoIterator<Item = &'t TableSchema>,
+    table: &SourceTable,
+    own: impl IntoIterator<Item = &'t SourceTable>,
 ) -> Planned<Vec<Writer>> {
     let target = table.target_name();
     let of_other_jobs = draft.writers_of_other_jobs(target)?;
-    let is_sibling = |other: &&TableSchema| is_spelled_alike(other.target_name(), target) && other.name != table.name;
+    let is_sibling = |other: &&SourceTable| is_spelled_alike(other.target_name(), target) && other.name != table.name;
     let siblings = own.into_iter().filter(is_sibling).map(|other| (None, other.clone()));
     let mut writers: Vec<Writer> = siblings
         .chain(of_other_jobs.iter().map(|(job, other)| (Some(job.clone()), other.clone())))
@@ -104,8 +105,8 @@ pub(super) fn others<'t>(
 /// Like `others`, for a change of the table's definition.
 pub(super) fn lock_others<'t>(
     draft: &Draft<'_>,
-    table: &TableSchema,
-    own: impl IntoIterator<Item = &'t TableSchema>,
+    table: &SourceTable,
+    own: impl IntoIterator<Item = &'t SourceTable>,
 ) -> Planned<Vec<Writer>> {
     if TableAttributes::of(table).excludes_other_writers() {
         return Ok(Vec::new());
@@ -114,23 +115,23 @@ pub(super) fn lock_others<'t>(
     others(draft, table, own)
 }
 
-pub(super) fn declares_merge(table: &TableSchema) -> bool {
+pub(super) fn declares_merge(table: &SourceTable) -> bool {
     table.map.as_ref().is_some_and(|map| map.merge)
 }
 
 /// Whether the rows of a table's writers cannot be told apart.
-fn are_mixed(table: &TableSchema, others: &[Writer]) -> bool {
+fn are_mixed(table: &SourceTable, others: &[Writer]) -> bool {
     let mut writers = others.iter().map(|other| &other.table).chain([table]);
     !others.is_empty() && writers.any(|writer| declares_merge(writer) || writer.contract().boundary().is_none())
 }
 
 /// Whether another writer has mixed its rows with the job's, now or in the past.
-pub(super) fn is_shared(draft: &Draft<'_>, table: &TableSchema, others: &[Writer]) -> Planned<bool> {
+pub(super) fn is_shared(draft: &Draft<'_>, table: &SourceTable, others: &[Writer]) -> Planned<bool> {
     Ok(are_mixed(table, others) || draft.is_known_as_shared(table.target_name())?)
 }
 
 /// Returns the table with the contract that it has now.
-pub(super) fn refreshed(draft: &Draft<'_>, table: &TableSchema, others: &[Writer]) -> Planned<TableSchema> {
+pub(super) fn refreshed(draft: &Draft<'_>, table: &SourceTable, others: &[Writer]) -> Planned<SourceTable> {
     let mut history = table.contract().history().clone();
     if is_shared(draft, table, others)? {
         history.provenance = RowProvenance::Mixed;
@@ -141,7 +142,7 @@ pub(super) fn refreshed(draft: &Draft<'_>, table: &TableSchema, others: &[Writer
 }
 
 /// Lets a table begin to write among `others`. If its rows cannot be told from theirs, their jobs get a record that outlasts this one.
-pub(super) fn join(draft: &mut Draft<'_>, table: &mut TableSchema, others: &[Writer]) -> Planned<()> {
+pub(super) fn join(draft: &mut Draft<'_>, table: &mut SourceTable, others: &[Writer]) -> Planned<()> {
     let unaware = others.iter().filter(|other| !declares_merge(&other.table));
     let tables: Vec<_> = unaware
         .map(|other| (job_of(draft, other), other.table.target_name().clone()))
@@ -173,12 +174,19 @@ pub(super) fn report_lost_rows(draft: &mut Draft<'_>, writers: &[Writer]) -> Pla
     })
 }
 
+/// Returns the number of the next time that one of a table's writers creates it again.
+pub(super) fn next_recreation(table: &SourceTable, others: &[Writer]) -> NonZeroU32 {
+    let writers = others.iter().map(|other| &other.table).chain([table]);
+    let last = writers.filter_map(|writer| writer.state.recreations).max();
+    last.map_or(NonZeroU32::MIN, |last| last.saturating_add(1))
+}
+
 fn job_of(draft: &Draft<'_>, writer: &Writer) -> JobId {
     writer.job.as_ref().unwrap_or(&draft.settings.job).clone()
 }
 
 /// Stops if other writers share the target table, unless their keys cannot collide or a rule declares `merge = true`.
-pub(super) fn require_separate_keys(table: &TableSchema, others: &[Writer]) -> Planned<()> {
+pub(super) fn require_separate_keys(table: &SourceTable, others: &[Writer]) -> Planned<()> {
     let target = table.on_target();
     if let Some(other) = others
         .iter()
@@ -215,7 +223,7 @@ pub(super) fn require_separate_keys(table: &TableSchema, others: &[Writer]) -> P
 
 /// Gives a table that is new to the job its contract, and returns whether the target has current rows within its boundary.
 /// `existing` is what the job's settings say about such rows.
-pub(super) fn take_on(draft: &Draft<'_>, table: &mut TableSchema, existing: &RowHistory) -> Planned<bool> {
+pub(super) fn take_on(draft: &Draft<'_>, table: &mut SourceTable, existing: &RowHistory) -> Planned<bool> {
     take_on_empty(table, draft.settings.role, existing);
     let Some(current) = draft.definition(table.target_name())? else {
         return Ok(false);
@@ -229,13 +237,13 @@ pub(super) fn take_on(draft: &Draft<'_>, table: &mut TableSchema, existing: &Row
 }
 
 /// Like `take_on`, for a table that the job creates or empties.
-pub(super) fn take_on_empty(table: &mut TableSchema, target: TargetRole, existing: &RowHistory) {
+pub(super) fn take_on_empty(table: &mut SourceTable, target: TargetRole, existing: &RowHistory) {
     table.set_contract(target, RowHistory::default());
     doubt_hidden_filter(table, existing);
 }
 
 /// If the target cannot evaluate a table's `where`, any row may be outside it.
-pub(super) fn doubt_hidden_filter(table: &mut TableSchema, existing: &RowHistory) {
+pub(super) fn doubt_hidden_filter(table: &mut SourceTable, existing: &RowHistory) {
     let is_hidden = table.map.as_ref().is_some_and(|map| map.filter.is_some()) && table.contract().boundary().is_none();
     if is_hidden && existing.provenance != RowProvenance::Own {
         table.amend_contract(|history| history.provenance = history.provenance.max(RowProvenance::Unconfirmed));
@@ -243,17 +251,17 @@ pub(super) fn doubt_hidden_filter(table: &mut TableSchema, existing: &RowHistory
 }
 
 /// Like `owned_rows`, without regard to other shards.
-pub(super) fn own_rows(table: &TableSchema, current: &TableDefinition) -> Option<RowSet> {
+pub(super) fn own_rows(table: &SourceTable, current: &TableDefinition) -> Option<RowSet> {
     owned_rows(table, current, [].iter())
 }
 
-pub(super) fn unmarked_rows(table: &TableSchema, current: &TableDefinition) -> RowSet {
+pub(super) fn unmarked_rows(table: &SourceTable, current: &TableDefinition) -> RowSet {
     let mark = table.transforms().deleted_at().filter(|name| current.column(name).is_some());
     mark.map_or(RowSet::All, |name| RowSet::IsNull(name.to_owned()))
 }
 
 /// Returns a table's tenancy without reading the table. It serves for events that cannot harm a foreign row.
-pub(super) fn recorded_tenancy(table: &TableSchema, others: &[Writer]) -> Tenancy {
+pub(super) fn recorded_tenancy(table: &SourceTable, others: &[Writer]) -> Tenancy {
     let contract = table.contract();
     let occupancy = match (contract.history().provenance, contract.target()) {
         _ if !others.is_empty() => Occupancy::Shards,
@@ -265,7 +273,7 @@ pub(super) fn recorded_tenancy(table: &TableSchema, others: &[Writer]) -> Tenanc
 
 /// Like `recorded_tenancy`, but searches the table for a row outside the boundaries of its writers. The rows of a two-way target's own
 /// site are not foreign, because they must follow the same schema changes.
-pub(super) fn tenancy(draft: &Draft<'_>, table: &TableSchema, others: &[Writer]) -> Planned<Tenancy> {
+pub(super) fn tenancy(draft: &Draft<'_>, table: &SourceTable, others: &[Writer]) -> Planned<Tenancy> {
     let recorded = recorded_tenancy(table, others);
     if table.contract().boundary().is_none() || table.contract().target() == TargetRole::Active || table.state.is_staged {
         return Ok(recorded);
@@ -297,7 +305,7 @@ pub(super) fn tenancy(draft: &Draft<'_>, table: &TableSchema, others: &[Writer])
 /// definition of the target table.
 pub(super) fn has_written_values(
     draft: &Draft<'_>,
-    table: &TableSchema,
+    table: &SourceTable,
     current: &TableDefinition,
     column: &ColumnDefinition,
 ) -> Planned<bool> {

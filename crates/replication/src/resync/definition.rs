@@ -5,16 +5,15 @@
 use peer_schema::definition::compare::{Likeness, index_likeness};
 use peer_schema::definition::{Index, TableDefinition};
 use peer_schema::sql::name::{has_name, is_helper_table};
-use peer_schema::table::{Column, TableSchema};
+use peer_schema::table::{Column, SourceTable, TargetTable};
 
 use crate::ddl::policy::{DdlAction, DdlPolicy};
 use crate::diagnostic::Diagnostic;
 use crate::scope::{TableSelector, with_map};
 use crate::stream::DdlKind;
 
-/// Whether a target table is known to sort its key as the source does. `table` is the result of `TableSchema::on_target`, and so is
-/// still in the source's dialect.
-pub fn has_same_order(table: &TableSchema, target: &TableDefinition) -> bool {
+/// Whether a target table is known to sort its key as the source does. `table` is still in the source's dialect.
+pub fn has_same_order(table: &TargetTable, target: &TableDefinition) -> bool {
     let order = |definition: &TableDefinition, name: &str| {
         let column = Column::all(definition)
             .into_iter()
@@ -47,11 +46,11 @@ fn is_same(one: &Index, other: &Index) -> bool {
 /// # Errors
 /// The table's rule needs such a column.
 pub fn without_skipped_columns(
-    known: &TableSchema,
-    table: TableSchema,
+    known: &SourceTable,
+    table: SourceTable,
     policy: &DdlPolicy,
     wanted: &TableSelector,
-) -> Result<TableSchema, Vec<Diagnostic>> {
+) -> Result<SourceTable, Vec<Diagnostic>> {
     if policy.action(DdlKind::AlterTable) != DdlAction::Skip {
         return Ok(table);
     }
@@ -64,7 +63,7 @@ pub fn without_skipped_columns(
 }
 
 /// Returns the target's names of the columns that the source has lost since `known`, and that `on_ddl` does not let the job drop.
-pub fn protected_columns(known: &TableSchema, table: &TableSchema, policy: &DdlPolicy) -> Vec<String> {
+pub fn protected_columns(known: &SourceTable, table: &SourceTable, policy: &DdlPolicy) -> Vec<String> {
     if policy.action(DdlKind::DropColumn) == DdlAction::Apply {
         return Vec::new();
     }

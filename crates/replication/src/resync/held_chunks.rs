@@ -10,7 +10,7 @@ use itertools::Itertools;
 use peer_schema::row::cascade::CascadeGraph;
 use peer_schema::row::image::{PartialRow, bitmap};
 use peer_schema::row::{Change, Key, Row, RowError, is_set};
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 
 use crate::copy::chunk_size::TARGET_BYTES;
 use crate::resync::keyless_pass::KeylessPass;
@@ -341,14 +341,14 @@ pub struct HeldChunks {
 impl HeldChunks {
     /// `copy` says which tables are resynchronized. `salt` must be random, because it also distinguishes the answers for this stream
     /// from late answers for an earlier one.
-    pub fn new(schemas: &[TableSchema], copy: &[CopyRow], salt: u64) -> Self {
+    pub fn new(schemas: &[SourceTable], copy: &[CopyRow], salt: u64) -> Self {
         // A cascade can restart a finished table as long as any table is unfinished.
         if copy.iter().all(|row| row.is_done) || !copy.iter().any(CopyRow::is_compared) {
             return Self::default();
         }
         let compared = copy.iter().filter(|row| row.is_compared());
         let rows: HashMap<_, _> = compared.map(|row| (&row.table, row)).collect();
-        let held = |(id, table): (SchemaId, &TableSchema)| {
+        let held = |(id, table): (SchemaId, &SourceTable)| {
             let table = HeldTable {
                 is_unfinished: !rows.get(&table.name)?.is_done,
                 hasher: RowHasher::new(&table.on_target(), salt),

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use peer_schema::fixtures::table_of;
 use peer_schema::row::image::{PartialRow, bitmap};
 use peer_schema::row::{Change, Key, Row, RowLayout};
-use peer_schema::table::{ColumnKind, SchemaId, TableSchema};
+use peer_schema::table::{ColumnKind, SchemaId, SourceTable};
 use proptest::prelude::*;
 
 use crate::resync::held_chunks::{HeldChunks, ResyncAction};
@@ -33,7 +33,7 @@ enum Event {
 }
 
 struct Simulation {
-    schema: TableSchema,
+    schema: SourceTable,
     source: Vec<Values>,
     target: Vec<Values>,
     held: HeldChunks,
@@ -50,7 +50,7 @@ impl Simulation {
             bytes: 1,
             unsigned: true,
         };
-        let schema = table_of(vec![byte; 3], usize::from(has_key));
+        let schema = SourceTable::from(table_of(vec![byte; 3], usize::from(has_key)));
         let copy = CopyRow {
             old_rows: ExistingRowsAction::Compared,
             ..CopyRow::started(schema.name.clone(), None)

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use itertools::Itertools;
 use peer_schema::filter::parse::parse;
 use peer_schema::filter::{Comparison, Expr};
-use peer_schema::table::{Constant, TableSchema, Transforms};
+use peer_schema::table::{Constant, SourceTable, Transforms};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::error_code::ErrorCode;
@@ -70,7 +70,7 @@ impl RowSubset {
     }
 
     /// Returns the replicated rows of a table according to its `TableMap`.
-    pub fn from_table(table: &TableSchema) -> Self {
+    pub fn from_table(table: &SourceTable) -> Self {
         let Some(map) = &table.map else { return Self::default() };
         let renamed = map
             .columns

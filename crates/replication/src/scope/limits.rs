@@ -9,7 +9,7 @@ use peer_schema::definition::PRIMARY;
 use peer_schema::definition::compare::{Likeness, column_likeness};
 use peer_schema::filter::parse::parse;
 use peer_schema::sql::name::{TableName, has_name, is_helper_table, is_same_name};
-use peer_schema::table::{Column, ColumnKind, Mask, TableSchema, add_inputs, is_computable};
+use peer_schema::table::{Column, ColumnKind, Mask, SourceTable, add_inputs, is_computable};
 use serde::{Deserialize, Serialize};
 
 use crate::scope::job_scope::JobScope;
@@ -242,14 +242,14 @@ impl TableLimit {
     }
 
     /// Returns a masked column that the table lacks, and whose values may therefore be in a column that is allowed.
-    pub(super) fn missing_mask(&self, table: &TableSchema) -> Option<&String> {
+    pub(super) fn missing_mask(&self, table: &SourceTable) -> Option<&String> {
         let missing = self.mask.keys().find(|name| column_of(table, name).is_none());
         missing.filter(|_| self.columns.is_empty())
     }
 
     /// Returns a column whose mask is neither this limit's nor a constant. Even a stronger mask reveals something else: a smaller
     /// `keep_last` shows parts of the short values that a greater one hides entirely.
-    pub(super) fn substituted_mask(&self, table: &TableSchema) -> Option<&String> {
+    pub(super) fn substituted_mask(&self, table: &SourceTable) -> Option<&String> {
         let is_substituted = |name: &&String| {
             table
                 .transforms()
@@ -261,7 +261,7 @@ impl TableLimit {
 
     /// Returns a column that the table hashes although this limit sends it in clear. Both forms together would be a dictionary for the
     /// other hashes with the same key.
-    pub(super) fn added_hash<'a>(&self, table: &'a TableSchema) -> Option<&'a String> {
+    pub(super) fn added_hash<'a>(&self, table: &'a SourceTable) -> Option<&'a String> {
         let hashed = table
             .transforms()
             .mask
@@ -271,14 +271,14 @@ impl TableLimit {
     }
 
     /// Returns an `ENUM` or `SET` column that the filter tests. A row event has only the numbers of its members.
-    pub(super) fn labeled_filter_column(&self, table: &TableSchema) -> Option<String> {
+    pub(super) fn labeled_filter_column(&self, table: &SourceTable) -> Option<String> {
         let is_labeled = |column: &Column| matches!(column.kind, ColumnKind::Enum { .. } | ColumnKind::Set { .. });
         let mut tested = self.filter_columns().into_iter();
         tested.find(|name| column_of(table, name).is_some_and(is_labeled))
     }
 
     /// Describes what the table's mapping reveals beyond this limit, if the table has the columns that it claims.
-    pub(super) fn excess(&self, table: &TableSchema) -> Option<String> {
+    pub(super) fn excess(&self, table: &SourceTable) -> Option<String> {
         if !self.is_partial() {
             return None;
         }
@@ -313,7 +313,7 @@ impl TableLimit {
     }
 
     /// Returns a column that `table` reveals, that `actual` computes from a masked column, and that has no mask in this limit.
-    fn derived_column<'a>(&self, table: &TableSchema, actual: &'a TableSchema) -> Option<&'a str> {
+    fn derived_column<'a>(&self, table: &SourceTable, actual: &'a SourceTable) -> Option<&'a str> {
         let is_revealed = |name: &str| {
             let is_constant = table.transforms().mask_of(name).is_some_and(Mask::is_constant);
             key_columns(table).any(|own| is_same_name(own, name))
@@ -324,7 +324,7 @@ impl TableLimit {
     }
 
     /// Whether `stored` may give the filter or the masks another effect than they have now, in a way that column names do not show.
-    pub(super) fn may_misstate_columns(&self, stored: &TableSchema, actual: &TableSchema) -> bool {
+    pub(super) fn may_misstate_columns(&self, stored: &SourceTable, actual: &SourceTable) -> bool {
         let is_recoded = |name: &String| {
             column_of(stored, name)
                 .zip(column_of(actual, name))
@@ -336,7 +336,7 @@ impl TableLimit {
     }
 
     /// Whether the limit holds for a query that is built from `stored`, and runs on a table that is defined as `actual`.
-    pub(super) fn holds_for_queries(&self, stored: &TableSchema, actual: &TableSchema) -> bool {
+    pub(super) fn holds_for_queries(&self, stored: &SourceTable, actual: &SourceTable) -> bool {
         // The server may resolve an unknown name to a hidden column, for example by ignoring accents.
         let position = |own: &Column| actual.columns.iter().position(|other| is_same_name(&own.name, &other.name));
         let positions: Option<Vec<usize>> = stored.columns.iter().map(position).collect();
@@ -352,7 +352,7 @@ impl TableLimit {
     }
 
     /// Whether the limit holds for row events that are logged under `actual`, and decoded as `stored`.
-    pub(super) fn holds_for_events(&self, stored: &TableSchema, actual: &TableSchema) -> bool {
+    pub(super) fn holds_for_events(&self, stored: &SourceTable, actual: &SourceTable) -> bool {
         // The reader refuses an event with another number of columns.
         if logged_columns_max(stored) < actual.columns.len() || logged_columns_max(actual) < stored.columns.len() {
             return true;
@@ -367,7 +367,7 @@ impl TableLimit {
     }
 
     /// Whether the masks and the filter have the same effect under both definitions.
-    fn has_same_meaning(&self, stored: &TableSchema, actual: &TableSchema) -> bool {
+    fn has_same_meaning(&self, stored: &SourceTable, actual: &SourceTable) -> bool {
         self.missing_mask(actual).is_none()
             && self.derived_column(stored, actual).is_none()
             && self.filter_columns().iter().all(|name| has_same_type(stored, actual, name))
@@ -376,22 +376,22 @@ impl TableLimit {
 
 /// Counts the columns of a row event, including those that a server may hide: the hash of each long unique key, and the key of a table
 /// without a primary key.
-fn logged_columns_max(table: &TableSchema) -> usize {
+fn logged_columns_max(table: &SourceTable) -> usize {
     let indexes = table.definition.indexes.iter();
     let hashes = indexes.filter(|index| index.is_unique() && index.is_hash()).count();
     table.columns.len() + hashes + usize::from(table.definition.index(PRIMARY).is_none())
 }
 
-fn key_columns(table: &TableSchema) -> impl Iterator<Item = &str> {
+fn key_columns(table: &SourceTable) -> impl Iterator<Item = &str> {
     let ordinals = table.key.iter().flat_map(|key| &key.columns);
     ordinals.filter_map(|at| Some(table.columns.get(*at)?.name.as_str()))
 }
 
-fn column_of<'a>(table: &'a TableSchema, name: &str) -> Option<&'a Column> {
+fn column_of<'a>(table: &'a SourceTable, name: &str) -> Option<&'a Column> {
     table.columns.iter().find(|column| is_same_name(&column.name, name))
 }
 
-fn has_same_type(stored: &TableSchema, actual: &TableSchema, column: &str) -> bool {
+fn has_same_type(stored: &SourceTable, actual: &SourceTable, column: &str) -> bool {
     let [own, other] = [stored, actual].map(|table| column_of(table, column).map(|column| (&column.kind, &column.collation)));
     own == other
 }
@@ -431,12 +431,12 @@ fn may_overlap(one: &NamePattern, other: &NamePattern) -> bool {
 }
 
 /// Whether the source task would compute a column of `stored` from any definition other than the server's.
-pub(super) fn invents_expression(stored: &TableSchema, actual: Option<&TableSchema>) -> bool {
+pub(super) fn invents_expression(stored: &SourceTable, actual: Option<&SourceTable>) -> bool {
     let mut inputs = BTreeSet::new();
     for at in (0..stored.columns.len()).filter(|at| is_computable(stored, *at)) {
         add_inputs(stored, at, &mut inputs);
     }
-    let is_authentic = |at: usize, actual: &TableSchema| {
+    let is_authentic = |at: usize, actual: &SourceTable| {
         let own = &stored.definition.columns[at];
         column_of(actual, &own.name) == Some(&stored.columns[at])
             && actual
@@ -481,7 +481,7 @@ mod tests {
     fn hidden_column_does_not_excuse_a_forged_order() {
         let table = |columns: &str| {
             let definition = peer_schema::fixtures::parsed(&format!("CREATE TABLE t ({columns})"));
-            TableSchema::defined(TableName::new("s", "t"), (*definition).clone())
+            SourceTable::defined(TableName::new("s", "t"), (*definition).clone())
         };
         let actual = table("n TEXT, e TEXT, x BIGINT");
         assert!(!limits(MASKED).tables[0].holds_for_events(&table("e TEXT, n TEXT"), &actual));

@@ -9,7 +9,7 @@ use itertools::Itertools;
 use peer_schema::definition::{ColumnDefinition, SqlCollation};
 use peer_schema::row::{constant, little_endian, signed_little_endian};
 use peer_schema::sql::Charset;
-use peer_schema::table::{Column, ColumnKind, Mask, TableSchema};
+use peer_schema::table::{Column, ColumnKind, Mask, SourceTable};
 use ring::hmac;
 
 use crate::diagnostic::Diagnostic;
@@ -32,7 +32,7 @@ impl MaskKeys {
     }
 
     /// Returns a value that identifies the keys of a table's masks without revealing them; `None` if the table has no hash.
-    pub fn fingerprint(&self, table: &TableSchema) -> Option<String> {
+    pub fn fingerprint(&self, table: &SourceTable) -> Option<String> {
         let keys = table.transforms().secrets().sorted().filter_map(|secret| self.0.get(secret));
         keys.map(|key| HEXLOWER.encode(&hmac::sign(key, b"peer: key fingerprint").as_ref()[..8]))
             .reduce(|one, other| one + &other)
@@ -40,7 +40,7 @@ impl MaskKeys {
 
     /// # Errors
     /// These are not the keys with which the target's rows of the table were hashed.
-    pub fn require_same(&self, table: &TableSchema) -> Result<(), Diagnostic> {
+    pub fn require_same(&self, table: &SourceTable) -> Result<(), Diagnostic> {
         let secrets = table.transforms().secrets().join(", ");
         if secrets.is_empty() || self.fingerprint(table) == table.mask_fingerprint {
             return Ok(());

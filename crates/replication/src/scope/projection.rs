@@ -13,7 +13,7 @@ use peer_schema::row::image::{PartialRow, bitmap};
 use peer_schema::row::{Change, Row, RowError, RowLayout};
 use peer_schema::table::target_table::added_column;
 use peer_schema::table::{
-    ColumnRole, DeletedRows, RowKind, TableAttributes, TableSchema, TargetColumn, TargetRole, timestamp_bytes,
+    ColumnRole, DeletedRows, RowKind, SourceTable, TableAttributes, TargetColumn, TargetRole, timestamp_bytes,
 };
 
 use crate::contract::repeats_cascades;
@@ -65,7 +65,7 @@ enum ProjectedColumn {
 }
 
 impl ProjectedColumn {
-    fn new(column: TargetColumn<'_>, table: &TableSchema, keys: &MaskKeys) -> Result<Self, String> {
+    fn new(column: TargetColumn<'_>, table: &SourceTable, keys: &MaskKeys) -> Result<Self, String> {
         Ok(match column {
             TargetColumn::Replicated(mapped) => {
                 let name = &table.columns[mapped.at].name;
@@ -98,7 +98,7 @@ impl Projection {
     ///
     /// # Errors
     /// The filter or a mask is not valid for the table.
-    pub fn new(table: &TableSchema, keys: &MaskKeys) -> Result<Option<Self>, String> {
+    pub fn new(table: &SourceTable, keys: &MaskKeys) -> Result<Option<Self>, String> {
         let Some(map) = &table.map else { return Ok(None) };
         let is_same = !map.transforms.changes_columns()
             && (map.columns.is_empty() || map.columns.iter().map(|mapped| mapped.at).eq(0..table.columns.len()));

@@ -3,7 +3,7 @@
 //! `peer_mysql::source::clearance` obtains the evidence from the source server.
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::{Action, Diagnostic, Remedy};
@@ -23,7 +23,7 @@ impl SecretLimits {
 
     /// # Errors
     /// The table's mapping reveals more than the secret allows.
-    pub fn check(&self, table: &TableSchema) -> Result<(), Diagnostic> {
+    pub fn check(&self, table: &SourceTable) -> Result<(), Diagnostic> {
         let limit = self.limits.find(&table.name);
         if let Some(column) = limit.and_then(|limit| limit.labeled_filter_column(table)) {
             let found = format!("a `where` on `{column}`, whose ENUM or SET members another site could misstate");
@@ -99,7 +99,7 @@ impl SourcePolicy {
 
     /// # Errors
     /// The table's mapping reveals more than the job or the secret allows.
-    pub fn check(&self, table: &TableSchema) -> Result<(), Diagnostic> {
+    pub fn check(&self, table: &SourceTable) -> Result<(), Diagnostic> {
         let name = &table.name;
         let of_job = self.job.find(name);
         let of_job = of_job.ok_or_else(|| untrusted_definition(name, "a name that the job does not select"))?;
@@ -133,12 +133,12 @@ impl SourcePolicy {
     }
 
     /// Whether only a pattern allows the name, so that it may be a view of a hidden table, or another spelling of one.
-    pub fn may_be_alias(&self, table: &TableSchema) -> bool {
+    pub fn may_be_alias(&self, table: &SourceTable) -> bool {
         !self.limits_of(&table.name).all(TableLimit::is_exact)
     }
 
     /// Compares a definition that has passed `check` with the source's current one, which is `None` if the table is gone.
-    pub fn sendable_rows(&self, stored: &TableSchema, actual: Option<&TableSchema>) -> SendableRows {
+    pub fn sendable_rows(&self, stored: &SourceTable, actual: Option<&SourceTable>) -> SendableRows {
         let of_secret = self.secret.as_ref().and_then(|secret| secret.limits.find(&stored.name));
         if of_secret
             .zip(actual)
@@ -188,11 +188,11 @@ mod tests {
         toml::from_str(&format!("[[tables]]\nschema = 's'\ntable = 't'\n{rule}")).unwrap()
     }
 
-    fn table(columns: &str, rule: &str) -> TableSchema {
+    fn table(columns: &str, rule: &str) -> SourceTable {
         let sql = format!("CREATE TABLE t (id int NOT NULL, {columns}, PRIMARY KEY (id)) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4");
         let mut wanted = TableSelector::default();
         wanted.selection.rules = vec![toml::from_str(&format!("schema = 's'\n{rule}")).unwrap()];
-        let table = TableSchema::defined(TableName::new("s", "t"), (*parsed(&sql)).clone());
+        let table = SourceTable::defined(TableName::new("s", "t"), (*parsed(&sql)).clone());
         with_map(table, &wanted, &[]).unwrap()
     }
 

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use peer_schema::definition::{ColumnDefinition, Index, IndexKind, Partitioning};
 use peer_schema::filter::RowFilter;
 use peer_schema::sql::name::{TableName, has_name, is_same_name};
-use peer_schema::table::target_table::definition;
-use peer_schema::table::{ColumnRole, MappedColumn, Mask, OnDelete, RowKind, TableMap, TableSchema, Transforms, combined_masks};
+use peer_schema::table::{ColumnRole, MappedColumn, Mask, OnDelete, RowKind, SourceTable, TableMap, Transforms, combined_masks};
 
 use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::{Action, Diagnostic};
@@ -22,7 +21,7 @@ use crate::scope::selector::TableSelector;
 ///
 /// # Errors
 /// Returns a fault for each column that does not exist, is required but not selected, or has a duplicate target name.
-pub fn map_of(table: &TableSchema, chosen: &SelectedTable, wanted: &TableSelector) -> Result<Option<TableMap>, Vec<Diagnostic>> {
+pub fn map_of(table: &SourceTable, chosen: &SelectedTable, wanted: &TableSelector) -> Result<Option<TableMap>, Vec<Diagnostic>> {
     map_without(table, chosen, wanted, &[])
 }
 
@@ -31,7 +30,7 @@ pub fn map_of(table: &TableSchema, chosen: &SelectedTable, wanted: &TableSelecto
 /// # Errors
 /// Same as `map_of`.
 pub(crate) fn map_without(
-    table: &TableSchema,
+    table: &SourceTable,
     chosen: &SelectedTable,
     wanted: &TableSelector,
     left_out: &[String],
@@ -62,7 +61,7 @@ pub(crate) fn map_without(
 }
 
 /// Whether the map's filter reads a column that the target lacks, or has under another name or masked.
-pub fn hides_filter(map: &TableMap, table: &TableSchema) -> bool {
+pub fn hides_filter(map: &TableMap, table: &SourceTable) -> bool {
     let is_hidden = |at: usize| {
         let name = &table.columns[at].name;
         map.transforms.mask_of(name).is_some()
@@ -73,7 +72,7 @@ pub fn hides_filter(map: &TableMap, table: &TableSchema) -> bool {
 }
 
 fn map_by_rule(
-    table: &TableSchema,
+    table: &SourceTable,
     chosen: &SelectedTable,
     wanted: &TableSelector,
     left_out: &[String],
@@ -130,7 +129,7 @@ fn map_by_rule(
 ///
 /// # Errors
 /// Same as `map_of`.
-pub fn with_map(mut table: TableSchema, wanted: &TableSelector, left_out: &[String]) -> Result<TableSchema, Vec<Diagnostic>> {
+pub fn with_map(mut table: SourceTable, wanted: &TableSelector, left_out: &[String]) -> Result<SourceTable, Vec<Diagnostic>> {
     let map = wanted
         .choice(&table.name)
         .map(|chosen| map_without(&table, &chosen, wanted, left_out));
@@ -139,7 +138,7 @@ pub fn with_map(mut table: TableSchema, wanted: &TableSelector, left_out: &[Stri
 }
 
 /// Returns the replicated columns; empty if the rule neither lists, renames nor transforms columns and `left_out` is empty.
-fn columns(table: &TableSchema, chosen: &SelectedTable, left_out: &[String], faults: &mut Vec<Diagnostic>) -> Vec<MappedColumn> {
+fn columns(table: &SourceTable, chosen: &SelectedTable, left_out: &[String], faults: &mut Vec<Diagnostic>) -> Vec<MappedColumn> {
     let is_said = |rule: &&TableRule| {
         !rule.columns.is_empty() || !rule.to.columns.is_empty() || rule.transforms.changes_columns() || !left_out.is_empty()
     };
@@ -191,7 +190,7 @@ fn columns(table: &TableSchema, chosen: &SelectedTable, left_out: &[String], fau
 
 /// Returns the rule's `plain_columns` that exist in the table. Missing ones are ignored, because a rule can cover many tables and
 /// columns can be dropped. A masked generated column is plain too, because the target would otherwise compute its real value.
-fn plain_columns(table: &TableSchema, chosen: &SelectedTable) -> Vec<String> {
+fn plain_columns(table: &SourceTable, chosen: &SelectedTable) -> Vec<String> {
     let named = chosen.rule.iter().flat_map(|rule| &rule.to.plain_columns);
     let masked = chosen.rule.iter().flat_map(|rule| rule.transforms.mask.keys());
     let masked = masked.filter(|name| ordinal(table, name).is_some_and(|at| table.columns[at].is_generated));
@@ -202,7 +201,7 @@ fn plain_columns(table: &TableSchema, chosen: &SelectedTable) -> Vec<String> {
 
 /// Returns the rule's transforms for this table, with the table's spelling of the masked columns. A masked column that is missing is
 /// always a fault, because it may have been renamed.
-fn transforms(table: &TableSchema, chosen: &SelectedTable, faults: &mut Vec<Diagnostic>) -> Transforms {
+fn transforms(table: &SourceTable, chosen: &SelectedTable, faults: &mut Vec<Diagnostic>) -> Transforms {
     let Some(rule) = &chosen.rule else {
         return Transforms::default();
     };
@@ -221,7 +220,7 @@ fn transforms(table: &TableSchema, chosen: &SelectedTable, faults: &mut Vec<Diag
 }
 
 /// Returns a fault for each column that the table's rule would send although a later rule that also matches the table masks it.
-fn hidden_masks(table: &TableSchema, chosen: &SelectedTable, wanted: &TableSelector) -> Vec<Diagnostic> {
+fn hidden_masks(table: &SourceTable, chosen: &SelectedTable, wanted: &TableSelector) -> Vec<Diagnostic> {
     let Some(own) = &chosen.rule else { return Vec::new() };
     let matches = |rule: &&TableRule| Matcher::new(&rule.which).is_ok_and(|matcher| matcher.captures(&table.name).is_some());
     let masking = wanted.selection.rules.iter().filter(|rule| !rule.transforms.mask.is_empty());
@@ -247,7 +246,7 @@ fn hidden_masks(table: &TableSchema, chosen: &SelectedTable, wanted: &TableSelec
 }
 
 /// Returns a fault for each mask or added column that does not fit the table.
-fn validate_transforms(table: &TableSchema, map: &TableMap) -> Vec<Diagnostic> {
+fn validate_transforms(table: &SourceTable, map: &TableMap) -> Vec<Diagnostic> {
     let mut faults = Vec::new();
     let is_sent = |name: &str| {
         map.columns
@@ -293,7 +292,7 @@ fn validate_transforms(table: &TableSchema, map: &TableMap) -> Vec<Diagnostic> {
 }
 
 /// Returns why a replicated column cannot have this mask; `None` if it can.
-fn mask_fault(table: &TableSchema, column: &ColumnDefinition, mask: &Mask) -> Option<Diagnostic> {
+fn mask_fault(table: &SourceTable, column: &ColumnDefinition, mask: &Mask) -> Option<Diagnostic> {
     let name = &column.name;
     let has_it = |index: &&Index| index.columns().any(|own| own == name);
     let unique = (table.definition.indexes.iter()).find(|index| index.is_unique() && has_it(index));
@@ -329,7 +328,7 @@ fn mask_fault(table: &TableSchema, column: &ColumnDefinition, mask: &Mask) -> Op
     Some(transform_fault(table, found, expected))
 }
 
-fn transform_fault(table: &TableSchema, found: String, expected: &str) -> Diagnostic {
+fn transform_fault(table: &SourceTable, found: String, expected: &str) -> Diagnostic {
     Diagnostic::new(
         ErrorCode::InvalidTransform,
         format!("columns of table {}", table.name),
@@ -341,7 +340,7 @@ fn transform_fault(table: &TableSchema, found: String, expected: &str) -> Diagno
 
 /// Validates the mapping. Returns a fault for each of these: an omitted key column, an invalid filter, and a selected column
 /// whose definition refers to an omitted column.
-fn validate(table: &TableSchema, map: &TableMap) -> Vec<Diagnostic> {
+fn validate(table: &SourceTable, map: &TableMap) -> Vec<Diagnostic> {
     let is_chosen = |at: &usize| map.columns.is_empty() || map.columns.iter().any(|mapped| mapped.at == *at);
     let key = table.key.as_ref().map_or(&[][..], |key| &key.columns);
     let missing = key.iter().filter(|at| !is_chosen(at));
@@ -369,7 +368,7 @@ fn validate(table: &TableSchema, map: &TableMap) -> Vec<Diagnostic> {
             Action::edit_job("correct `where` in the table's [[tables]] entry"),
         ));
     }
-    if let Err(reason) = definition(table, Some(map)) {
+    if let Err(reason) = table.mapped_definition(Some(map)) {
         faults.push(mapping_fault(
             table,
             reason.0,
@@ -381,7 +380,7 @@ fn validate(table: &TableSchema, map: &TableMap) -> Vec<Diagnostic> {
 
 /// Returns a fault for each `apart` column that is not part of the key, because two merged tables could then produce the same
 /// key.
-fn check_disjoint(table: &TableSchema, columns: &[MappedColumn], chosen: &SelectedTable) -> Vec<Diagnostic> {
+fn check_disjoint(table: &SourceTable, columns: &[MappedColumn], chosen: &SelectedTable) -> Vec<Diagnostic> {
     let name_of = |at: &usize| {
         let mapped = columns.iter().find(|mapped| mapped.at == *at);
         mapped.map_or(&table.columns[*at].name, |mapped| &mapped.name).to_lowercase()
@@ -405,16 +404,16 @@ fn check_disjoint(table: &TableSchema, columns: &[MappedColumn], chosen: &Select
     chosen.apart.iter().filter(is_loose).map(fault).collect()
 }
 
-fn ordinal(table: &TableSchema, name: &str) -> Option<usize> {
+fn ordinal(table: &SourceTable, name: &str) -> Option<usize> {
     table.columns.iter().position(|column| is_same_name(&column.name, name))
 }
 
-fn column_names(table: &TableSchema) -> String {
+fn column_names(table: &SourceTable) -> String {
     let names: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
     format!("names from this list: {}", names.join(", "))
 }
 
-fn mapping_fault(table: &TableSchema, found: String, expected: &str) -> Diagnostic {
+fn mapping_fault(table: &SourceTable, found: String, expected: &str) -> Diagnostic {
     Diagnostic::new(
         ErrorCode::InvalidColumnSelection,
         format!("columns of table {}", table.name),
@@ -427,22 +426,22 @@ fn mapping_fault(table: &TableSchema, found: String, expected: &str) -> Diagnost
 #[cfg(test)]
 mod tests {
     use peer_schema::sql::name::TableName;
-    use peer_schema::table::{Column, ColumnKind};
+    use peer_schema::table::{Column, ColumnKind, TableSchema};
 
     use super::*;
     use crate::scope::pattern::{NamePattern, Renaming, TablePattern};
     use crate::scope::rule::TableRule;
 
-    fn table() -> TableSchema {
+    fn table() -> SourceTable {
         let column = |name| Column::new(name, ColumnKind::INT);
         let columns = ["id", "total", "note"].map(column).into();
-        TableSchema {
+        SourceTable::from(TableSchema {
             definition: peer_schema::fixtures::parsed(
                 "CREATE TABLE `orders` (\n  `id` int NOT NULL,\n  `total` int,\n  `note` int,\n  PRIMARY KEY (`id`),\n  \
                          KEY `n` (`note`)\n) ENGINE=InnoDB",
             ),
             ..TableSchema::new(TableName::new("shop", "orders"), columns, 1)
-        }
+        })
     }
 
     fn map(columns: &[&str], renamed: &[(&str, &str)]) -> Result<Option<TableMap>, String> {

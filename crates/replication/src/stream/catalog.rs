@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use peer_schema::definition::ChangeIntent;
 use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Epoch;
@@ -76,7 +76,7 @@ pub enum RebuildPhase {
 /// The table that gh-ost or pt-online-schema-change fills in order to replace a table of the job. Its rows are not replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GhostTable {
-    pub definition: TableSchema,
+    pub definition: SourceTable,
     /// The table that it will replace.
     pub original: TableName,
     /// The tool that keeps this table in sync with the original. `None` if the log shows no evidence of such a tool.
@@ -211,14 +211,14 @@ impl Catalog {
     }
 
     /// Whether the target table of `table` holds the rows of an earlier source table with the same name.
-    pub fn is_abandoned(&self, table: &TableSchema) -> bool {
+    pub fn is_abandoned(&self, table: &SourceTable) -> bool {
         self.abandoned
             .iter()
             .any(|(source, target)| *source == table.name && target == table.target_name())
     }
 
     /// Records `tables` as abandoned, in addition to those of the catalog that this one replaces.
-    pub(crate) fn set_abandoned<'a>(&mut self, replaced: &Self, tables: impl Iterator<Item = &'a TableSchema>) {
+    pub(crate) fn set_abandoned<'a>(&mut self, replaced: &Self, tables: impl Iterator<Item = &'a SourceTable>) {
         self.abandoned.clone_from(&replaced.abandoned);
         for table in tables {
             push_bounded(&mut self.abandoned, (table.name.clone(), table.target_name().clone()));

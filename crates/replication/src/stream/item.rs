@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bincode::{BorrowDecode, Decode, Encode};
 use bytes::Bytes;
 use peer_schema::row::{Change, Key, Row};
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 
 use crate::stream::binlog_position::BinlogPosition;
 use crate::stream::catalog::Catalog;
@@ -104,7 +104,7 @@ pub enum Item {
     Table {
         /// The number by which later items refer to the table.
         id: SchemaId,
-        table: TableSchema,
+        table: SourceTable,
     },
     Txn(TxnPart),
     Chunk(Chunk),

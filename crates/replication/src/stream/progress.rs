@@ -5,7 +5,7 @@
 
 use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Seq;
@@ -34,7 +34,7 @@ pub struct Progress {
     /// One entry per table that is to be copied; empty for a job without a copy.
     pub copy: Vec<CopyRow>,
     /// The tables as they are defined at this position; `SchemaId` n is element n.
-    pub tables: Vec<TableSchema>,
+    pub tables: Vec<SourceTable>,
     pub catalog: Catalog,
     /// The scope with which the tables were created and copied. `None` before the first commit. Also `None` when a sink sends
     /// progress to its source, because the source already has the scope in its job spec.

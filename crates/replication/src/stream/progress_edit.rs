@@ -2,9 +2,9 @@
 //!
 //! `ddl::outcome` builds it. The sink commits it, and sends a `Resumption` so that the source task can continue the stream.
 
+use peer_schema::table::SourceTable;
 use std::collections::BTreeMap;
 
-use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::stream::binlog_position::BinlogPosition;
@@ -96,7 +96,7 @@ impl<T: Clone + PartialEq> ListEdit<T> {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProgressEdit {
-    pub tables: ListEdit<TableSchema>,
+    pub tables: ListEdit<SourceTable>,
     pub copy: ListEdit<CopyRow>,
     /// The new catalog; `None` if it is unchanged.
     pub catalog: Option<Catalog>,
@@ -136,14 +136,14 @@ pub struct Resumption {
     pub position: BinlogPosition,
     pub acknowledged: Option<TransactionSet>,
     /// The changes to the table definitions, relative to those before the schema change.
-    pub tables: ListEdit<TableSchema>,
+    pub tables: ListEdit<SourceTable>,
     /// The copies that are not finished.
     pub copy: Vec<CopyRow>,
     pub catalog: Catalog,
 }
 
 impl Resumption {
-    pub fn new(progress: &Progress, tables: ListEdit<TableSchema>) -> Self {
+    pub fn new(progress: &Progress, tables: ListEdit<SourceTable>) -> Self {
         Self {
             executed: progress.executed.clone(),
             position: progress.position.clone(),

@@ -6,7 +6,7 @@
 use peer_schema::definition::{ChangeIntent, DdlSession};
 use peer_schema::printable::one_line;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::redactable::Redactable;
@@ -108,7 +108,7 @@ impl DdlKind {
 #[serde(rename_all = "snake_case")]
 pub enum DdlResolution {
     /// `None` if the statement defines no table.
-    Known(Option<Box<TableSchema>>),
+    Known(Option<Box<SourceTable>>),
     /// The statement could not be interpreted. Instead, the steps copy this table again. A Kafka job waits for an operator first.
     Unknown(TableName),
 }
@@ -116,7 +116,7 @@ pub enum DdlResolution {
 impl Ddl {
     /// Returns the tables whose later changes the job would not apply to their target tables, each with the definition that replaces it.
     /// That includes a table that is dropped by another statement than `DROP`.
-    pub fn gaps(&self) -> impl Iterator<Item = (&TableName, Option<&TableSchema>)> {
+    pub fn gaps(&self) -> impl Iterator<Item = (&TableName, Option<&SourceTable>)> {
         let statement = TransactionSet::from_iter([self.gtid.clone()]);
         let is_drop = matches!(self.kind, DdlKind::DropTable | DdlKind::DropDatabase);
         self.steps.iter().filter_map(move |step| match step {
@@ -191,7 +191,7 @@ impl Ddl {
     }
 
     /// Returns the definition that the statement gives its table or ghost table, if it is known.
-    pub fn resolved_table(&self) -> Option<&TableSchema> {
+    pub fn resolved_table(&self) -> Option<&SourceTable> {
         match &self.resolution {
             Some(DdlResolution::Known(table)) => table.as_deref(),
             _ => None,
@@ -300,7 +300,7 @@ impl DdlStep {
 /// A table as the source had it some time after the statement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
-    pub table: TableSchema,
+    pub table: SourceTable,
     /// The transactions whose changes to the table must not be applied, because they may use an older definition.
     pub since: TransactionSet,
     pub rows_estimate: Option<u64>,
@@ -308,14 +308,14 @@ pub struct Replacement {
 
 /// Whether the key's columns or their encoding differ between `before` and `after`. If so, a copy that started under `before`
 /// cannot resume under `after`. Always true for a keyless table.
-pub fn key_differs(before: &TableSchema, after: &TableSchema) -> bool {
-    let key = |table: &TableSchema| {
+pub fn key_differs(before: &SourceTable, after: &SourceTable) -> bool {
+    let key = |table: &SourceTable| {
         table.key.as_ref().map(|key| {
             let column = |at: &usize| {
                 let column = &table.columns[*at];
                 // A name that occurs in only one of the two definitions belongs to a renamed column, so leave it out of the
                 // comparison.
-                let is_in = |other: &TableSchema| other.columns.iter().any(|other| other.name == column.name);
+                let is_in = |other: &SourceTable| other.columns.iter().any(|other| other.name == column.name);
                 let name = (is_in(before) && is_in(after)).then(|| column.name.clone());
                 (name, column.kind.clone(), column.collation.clone())
             };
@@ -328,7 +328,7 @@ pub fn key_differs(before: &TableSchema, after: &TableSchema) -> bool {
 #[cfg(test)]
 pub(crate) mod tests {
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::{Column, ColumnKind};
+    use peer_schema::table::{Column, ColumnKind, TableSchema};
 
     use super::*;
 
@@ -336,11 +336,11 @@ pub(crate) mod tests {
         TableName::new("s", table)
     }
 
-    fn table(of: &str, columns: usize) -> TableSchema {
-        TableSchema {
+    fn table(of: &str, columns: usize) -> SourceTable {
+        SourceTable::from(TableSchema {
             name: name(of),
             ..table_of(vec![ColumnKind::INT; columns], 1)
-        }
+        })
     }
 
     pub(crate) fn ddl(steps: Vec<DdlStep>) -> Ddl {
@@ -366,11 +366,11 @@ pub(crate) mod tests {
     #[test]
     fn replacing_a_key_column_counts_as_a_key_change() {
         let keyed = |names: [&str; 2]| {
-            TableSchema::new(
+            SourceTable::from(TableSchema::new(
                 TableName::new("s", "t"),
                 names.map(|name| Column::new(name, ColumnKind::Year)).to_vec(),
                 1,
-            )
+            ))
         };
         assert!(key_differs(&keyed(["a", "b"]), &keyed(["b", "a"])));
         assert!(!key_differs(&keyed(["a", "b"]), &keyed(["renamed", "b"])));
@@ -378,10 +378,10 @@ pub(crate) mod tests {
 
     #[test]
     fn copy_continues_unless_key_changes() {
-        let wide = TableSchema {
-            columns: table("a", 2).columns,
-            ..table("a", 1)
-        };
+        let wide = SourceTable::from(TableSchema {
+            columns: table("a", 2).columns.clone(),
+            ..TableSchema::clone(&table("a", 1))
+        });
         assert!(!key_differs(&table("a", 1), &wide));
         let mut unsigned = table("a", 1);
         unsigned.columns[0].kind = ColumnKind::Int {
@@ -390,10 +390,10 @@ pub(crate) mod tests {
         };
         assert!(key_differs(&table("a", 1), &unsigned));
         assert!(key_differs(
-            &TableSchema {
+            &SourceTable::from(TableSchema {
                 key: None,
-                ..table("a", 1)
-            },
+                ..TableSchema::clone(&table("a", 1))
+            }),
             &table("a", 1)
         ));
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use serde::{Deserialize, Serialize};
 
 use crate::contract::{SurplusRows, surplus_rows};
@@ -33,7 +33,7 @@ impl AffectedTables {
     /// A table that is missing on the target is not copied if both scopes select it identically, because its `CREATE TABLE`
     /// was skipped or comes later in the stream. Tables that receive cascades from a copied table are copied after
     /// that table.
-    pub fn new(before: &JobScope, next: &JobScope, known: &[TableSchema], found: &[TableName]) -> Self {
+    pub fn new(before: &JobScope, next: &JobScope, known: &[SourceTable], found: &[TableName]) -> Self {
         let mut concerned = Self::default();
         for table in known {
             match before.effect(next, &table.name) {
@@ -53,7 +53,7 @@ impl AffectedTables {
     }
 
     /// Also copies these tables, and their child tables among `known`.
-    pub fn add_copied<'a>(&mut self, tables: impl Iterator<Item = &'a TableName>, known: &[TableSchema]) {
+    pub fn add_copied<'a>(&mut self, tables: impl Iterator<Item = &'a TableName>, known: &[SourceTable]) {
         for table in tables {
             if !self.copied.contains(table) {
                 self.copied.push(table.clone());
@@ -64,9 +64,9 @@ impl AffectedTables {
 
     /// Adds the tables that receive cascades from a copied table, directly or indirectly, to the tables to copy. Even a source that
     /// logs its cascades omits those of the changes that it has received by replication.
-    fn add_children(&mut self, known: &[TableSchema]) {
+    fn add_children(&mut self, known: &[SourceTable]) {
         loop {
-            let is_child = |table: &&TableSchema| {
+            let is_child = |table: &&SourceTable| {
                 let is_concerned = self.copied.contains(&table.name) || self.leaving.contains(&table.name);
                 !is_concerned && table.cascades.iter().any(|cascade| self.copied.contains(&cascade.parent))
             };
@@ -116,7 +116,7 @@ impl ScopeChange {
     /// Returns the progress after the change is committed. `copy` has one row for each table to be copied, in the same order.
     pub fn progress_after(&self, mut progress: Progress, copy: Vec<CopyRow>) -> Progress {
         if let Some(mut restart) = self.restart.clone() {
-            let is_mirror = |table: &&TableSchema| surplus_rows(table) == SurplusRows::Deleted;
+            let is_mirror = |table: &&SourceTable| surplus_rows(table) == SurplusRows::Deleted;
             let abandoned = progress.tables.iter().filter(|table| self.abandons(&table.name));
             restart.catalog.set_abandoned(&progress.catalog, abandoned.filter(is_mirror));
             progress = Progress {
@@ -167,7 +167,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::{Cascade, ColumnKind};
+    use peer_schema::table::{Cascade, ColumnKind, TableSchema};
 
     use super::*;
     use crate::scope::selection::Selection;
@@ -177,11 +177,11 @@ mod tests {
         TableName::new("s", table)
     }
 
-    fn table(of: &str) -> TableSchema {
-        TableSchema {
+    fn table(of: &str) -> SourceTable {
+        SourceTable::from(TableSchema {
             name: name(of),
             ..table_of(vec![ColumnKind::Year], 1)
-        }
+        })
     }
 
     fn scope(tables: &[&str], again: &[&str]) -> JobScope {
@@ -222,14 +222,16 @@ mod tests {
 
     #[test]
     fn copying_a_parent_includes_its_children() {
-        let child = |of: &str, parent: &str, is_unlogged| TableSchema {
-            cascades: vec![Cascade {
-                constraint: "c".into(),
-                parent: name(parent),
-                columns: vec!["id".into()],
-                is_unlogged,
-            }],
-            ..table(of)
+        let child = |of: &str, parent: &str, is_unlogged| {
+            SourceTable::from(TableSchema {
+                cascades: vec![Cascade {
+                    constraint: "c".into(),
+                    parent: name(parent),
+                    columns: vec!["id".into()],
+                    is_unlogged,
+                }],
+                ..TableSchema::clone(&table(of))
+            })
         };
         let known = [
             child("grandchild", "child", true),

@@ -1,6 +1,7 @@
 //! Verifying that a job's source and target have the same rows: the queries, their answers, and the conclusions.
 
 pub(crate) mod continuous;
+mod digested_table;
 pub mod outline;
 mod recent_changes;
 mod report;
@@ -10,6 +11,7 @@ mod table_verdict;
 mod verdict;
 
 pub use continuous::{ChangedRows, ContinuousReport, ContinuousSpec, ContinuousState, KnownResults, PassProgress, PassResult};
+pub use digested_table::{DigestOptions, DigestedTable};
 pub use recent_changes::{RecentChanges, source_keys};
 pub use report::{
     ColumnDifference, ExtraRows, ListedDifference, NAMED, NAMED_MAX, REPAIR_SESSION, Repair, TableResult, VerifyReport,

@@ -8,7 +8,7 @@ use peer_schema::definition::{
 };
 use peer_schema::sql::name::is_same_name;
 use peer_schema::table::compatibility::{column_difference, keep_wider_columns};
-use peer_schema::table::{Column, ColumnRole, TableAttributes, TableSchema, target_table};
+use peer_schema::table::{Column, ColumnRole, SourceTable, TableAttributes};
 use serde::{Deserialize, Serialize};
 
 /// A table as a server has it now.
@@ -33,7 +33,7 @@ pub struct OutlineComparison {
 }
 
 /// `table` is the job's table, which supplies the mapping.
-pub fn compare(table: &TableSchema, source: &TableOutline, target: &TableOutline) -> OutlineComparison {
+pub fn compare(table: &SourceTable, source: &TableOutline, target: &TableOutline) -> OutlineComparison {
     let mut found = OutlineComparison::default();
     let (Some(own), Some(actual)) = (&source.definition, &target.definition) else {
         let side = if source.definition.is_none() { "source" } else { "target" };
@@ -41,11 +41,9 @@ pub fn compare(table: &TableSchema, source: &TableOutline, target: &TableOutline
         return found;
     };
     // The mapping refers to the columns of the job's definition, which may be older than the source's.
-    let now = TableSchema {
-        definition: own.clone().into(),
-        ..table.clone()
-    };
-    let mapped = match target_table::definition(&now, table.map.as_deref()) {
+    let mut now = table.clone();
+    now.definition = own.clone().into();
+    let mapped = match now.mapped_definition(table.map.as_deref()) {
         Ok(mapped) => mapped,
         Err(reason) => {
             return OutlineComparison {
@@ -136,7 +134,7 @@ pub fn compare(table: &TableSchema, source: &TableOutline, target: &TableOutline
 }
 
 /// Describes the columns that the source has dropped or redefined since the job's position, after which the rows cannot be compared.
-pub fn unapplied_changes(table: &TableSchema, source: &TableOutline) -> Vec<String> {
+pub fn unapplied_changes(table: &SourceTable, source: &TableOutline) -> Vec<String> {
     let Some(now) = &source.definition else { return Vec::new() };
     let omitted = table.omitted_columns();
     let describe = |old: &ColumnDefinition| {
@@ -160,7 +158,7 @@ pub fn unapplied_changes(table: &TableSchema, source: &TableOutline) -> Vec<Stri
 }
 
 /// Whether the target still stores and accepts exactly the source's rows, or the difference is not certain.
-fn is_harmless(difference: &DefinitionDifference, table: &TableSchema) -> bool {
+fn is_harmless(difference: &DefinitionDifference, table: &SourceTable) -> bool {
     match (difference.kind, difference.part) {
         (Discrepancy::Undecided, _)
         | (_, TablePart::Partitioning)
@@ -172,6 +170,6 @@ fn is_harmless(difference: &DefinitionDifference, table: &TableSchema) -> bool {
     }
 }
 
-fn may_have_other_rows(table: &TableSchema) -> bool {
+fn may_have_other_rows(table: &SourceTable) -> bool {
     !TableAttributes::of(table).excludes_other_writers()
 }

@@ -11,7 +11,7 @@ use peer_schema::row::key::key_of;
 use peer_schema::row::{Change, Key, Row};
 use peer_schema::sql::name::TableName;
 use peer_schema::table::target_table::added_column;
-use peer_schema::table::{Constant, TableSchema};
+use peer_schema::table::{Constant, SourceTable};
 
 use crate::apply::group::Group;
 use crate::apply::group_tables::{GroupTable, GroupTables};
@@ -24,7 +24,7 @@ const SECONDS_MAX: u64 = 30;
 const BYTES_MAX: u64 = 4 << 20;
 
 /// Returns those keys of a target table that have the origin of the source table `table`, as keys of the source.
-pub fn source_keys(table: &TableSchema, keys: &[Key]) -> Vec<Key> {
+pub fn source_keys(table: &SourceTable, keys: &[Key]) -> Vec<Key> {
     let encoded = |(name, value): (&str, &Constant)| encode(&added_column(name, Some(value)), &value.to_string());
     let origin: Vec<Vec<u8>> = table.transforms().origin().filter_map(encoded).collect();
     let stripped = keys.iter().filter_map(|key| key.0.strip_prefix(&origin[..]));
@@ -155,7 +155,7 @@ mod tests {
 
     fn group(first: i32, rows: i32) -> (Group, GroupTables) {
         let mut tables = GroupTables::default();
-        tables.set(SchemaId(0), table_with_key());
+        tables.set(SchemaId(0), table_with_key().into());
         let effect = TableEffect {
             updates: (first..first + rows).map(|id| (row(id, 1), row(id, 2))).collect(),
             ..TableEffect::new(SchemaId(0))

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::{SourceTable, TableSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::stream::transaction_set::TransactionSet;
@@ -77,7 +77,7 @@ pub enum RowsRequest {
     /// Like `TableNames`, but requests the current definitions, each with its mapping.
     Definitions,
     /// The definition and the digest of each of these tables, which are expected to be small.
-    Summaries(Vec<TableSchema>),
+    Summaries(Vec<SourceTable>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,7 +96,7 @@ pub struct RowsResponse {
     /// In the answer to `TableNames`, the tables and schemas that `tables` omits although they are in scope, each with the reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unlisted: Vec<(String, String)>,
-    pub definitions: Vec<TableSchema>,
+    pub definitions: Vec<SourceTable>,
     pub summaries: Vec<TableSummary>,
     /// The answer to `KeyOrder`. Two servers are known to sort the key alike if their answers are equal.
     pub key_order: Vec<String>,

@@ -69,7 +69,7 @@ mod tests {
     use peer_schema::row::image::PartialRow;
     use peer_schema::row::{Change, Key, Row};
     use peer_schema::sql::name::TableName;
-    use peer_schema::table::{Column, ColumnKind, SchemaId, TableSchema};
+    use peer_schema::table::{Column, ColumnKind, SchemaId, SourceTable, TableSchema};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -209,13 +209,13 @@ mod tests {
         })
     }
 
-    fn table() -> TableSchema {
+    fn table() -> SourceTable {
         let kind = ColumnKind::BIGINT_UNSIGNED;
-        TableSchema {
+        SourceTable::from(TableSchema {
             has_secondary_unique: true,
             definition: peer_schema::fixtures::parsed("CREATE TABLE `t` (`é` int)"),
             ..TableSchema::new(TableName::new("shop", "o`\"rders"), vec![Column::new("id", kind)], 1)
-        }
+        })
     }
 
     fn ddl(statement: Vec<u8>) -> Item {
@@ -239,7 +239,7 @@ mod tests {
             },
             kind: DdlKind::Truncate,
             steps: vec![DdlStep::Replace {
-                table: table().name,
+                table: table().name.clone(),
                 by: Some(Box::new(by)),
             }],
             executed_text: None,
@@ -258,7 +258,11 @@ mod tests {
         };
         Item::Scope(Box::new(ScopeChange {
             restart: None,
-            scope: JobScope::new(vec![table().name], Selection::default(), [("shop.o".to_owned(), 3)].into()),
+            scope: JobScope::new(
+                vec![table().name.clone()],
+                Selection::default(),
+                [("shop.o".to_owned(), 3)].into(),
+            ),
             leaving: leaving.into_iter().map(|table| TableName::new("shop", table)).collect(),
             copied: vec![by],
             collations: [("schöp".to_owned(), "latin1_bin".to_owned())].into(),

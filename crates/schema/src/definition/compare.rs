@@ -320,6 +320,23 @@ fn literal_likeness(own: &Literal, other: &Literal, data_type: &DataType) -> Lik
     }
 }
 
+/// Whether `found` may compute a stored column by another expression than `wanted`. Unlike servers spell the same one differently.
+pub fn has_other_expression(wanted: &TableDefinition, found: &TableDefinition, column: &str) -> bool {
+    let [own, other] = [wanted, found].map(|table| {
+        table
+            .column(column)?
+            .generated
+            .as_ref()
+            .filter(|generated| generated.is_stored)
+    });
+    own.zip(other)
+        .is_some_and(|(own, other)| match expression_likeness(&own.expression, &other.expression) {
+            Likeness::Same => false,
+            Likeness::Unknown => wanted.server.is_like(found.server),
+            Likeness::Different => true,
+        })
+}
+
 /// Two expressions are certainly different if they use other columns, or have the same shape with other constants or operators.
 pub(crate) fn expression_likeness(own: &Expression, other: &Expression) -> Likeness {
     let columns = |expression: &Expression| expression.columns().map(str::to_lowercase).collect::<BTreeSet<_>>();

@@ -7,17 +7,18 @@
 
 use crate::row::layout::{Row, RowError, RowLayout};
 use crate::row::value::Value;
-use crate::table::schema::{ColumnKind, TableSchema};
+use crate::table::schema::ColumnKind;
+use crate::table::{SourceTable, TableSchema};
 
 /// Returns the table with a different next AUTO_INCREMENT value.
-pub fn with_next_value(table: &TableSchema, next: Option<u64>) -> TableSchema {
+pub fn with_next_value(table: &SourceTable, next: Option<u64>) -> SourceTable {
     let mut table = table.clone();
     table.definition_mut().counter = next;
     table
 }
 
 /// Returns the next AUTO_INCREMENT value of `now` if its definition is otherwise identical to `known`, and `None` if it is not.
-pub fn changed_value(known: &TableSchema, now: &TableSchema) -> Option<u64> {
+pub fn changed_value(known: &SourceTable, now: &SourceTable) -> Option<u64> {
     let next = now.definition.counter;
     next.filter(|_| with_next_value(known, next) == *now)
 }
@@ -47,14 +48,14 @@ mod tests {
     use super::*;
     use crate::fixtures::{row, table_with_key};
 
-    fn table(options: &str) -> TableSchema {
+    fn table(options: &str) -> SourceTable {
         TableSchema {
             definition: crate::fixtures::parsed(&format!(
                 "CREATE TABLE `t` (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `v` int NOT NULL COMMENT 'no AUTO_INCREMENT here',\n  \
                  PRIMARY KEY (`id`)\n){options} COMMENT='x AUTO_INCREMENT=3'"
             )),
             ..table_with_key()
-        }
+        }.into()
     }
 
     #[test]
@@ -63,10 +64,8 @@ mod tests {
         assert_eq!(with.definition.counter, Some(42));
         let moved_to = with_next_value(&with, Some(50));
         assert_eq!(changed_value(&with, &moved_to), Some(50));
-        let wider = TableSchema {
-            has_secondary_unique: true,
-            ..moved_to
-        };
+        let mut wider = moved_to;
+        wider.has_secondary_unique = true;
         assert_eq!(changed_value(&with, &wider), None);
     }
 

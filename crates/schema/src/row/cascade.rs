@@ -13,7 +13,8 @@ use crate::row::image::PartialRow;
 use crate::row::key::KeyOrder;
 use crate::row::layout::{RowError, RowLayout};
 use crate::sql::name::{TableName, has_name};
-use crate::table::schema::{Cascade, SchemaId, TableSchema};
+use crate::table::schema::{Cascade, SchemaId};
+use crate::table::{SourceTable, TableSchema};
 
 /// The cascade relationships among the tables of a job.
 #[derive(Clone, Debug, Default)]
@@ -24,7 +25,7 @@ pub struct CascadeGraph {
 
 impl CascadeGraph {
     /// Returns the relationships among these tables, which are numbered by their index.
-    pub fn new(tables: &[TableSchema]) -> Self {
+    pub fn new(tables: &[SourceTable]) -> Self {
         let id = |at: usize| SchemaId(u32::try_from(at).expect("a job has fewer than 2^32 tables"));
         let mut children: BTreeMap<SchemaId, BTreeSet<SchemaId>> = BTreeMap::new();
         let places: HashMap<&TableName, usize> = tables.iter().enumerate().map(|(at, table)| (&table.name, at)).collect();
@@ -193,7 +194,7 @@ mod tests {
             table("hen", &[("egg", "c0")]),
             table("egg", &[("hen", "c0"), ("parent", "c0")]),
         ];
-        let family = CascadeGraph::new(&tables);
+        let family = CascadeGraph::new(&tables.map(SourceTable::from));
         let ids = |ids: &mut dyn Iterator<Item = SchemaId>| ids.map(|id| id.0).collect::<Vec<_>>();
         let children = |at| ids(&mut family.children(SchemaId(at)));
         let before = |at| ids(&mut family.prerequisites(SchemaId(at)));

@@ -7,7 +7,7 @@
 use crate::row::change::Change;
 use crate::row::image::{PartialRow, bitmap};
 use crate::row::layout::{RowError, RowLayout};
-use crate::table::schema::TableSchema;
+use crate::table::TargetTable;
 
 /// How the changes of one table are reduced.
 #[derive(Clone, Debug)]
@@ -17,14 +17,14 @@ pub struct MinimalImages {
 }
 
 impl MinimalImages {
-    /// Returns `None` if the table's changes must keep their full images. This applies to a table with a mapping or a cascading
+    /// Returns `None` if the table's changes must keep their full images. This applies to a table with a cascading
     /// foreign key, and to a keyless table, whose rows are matched by all columns. It also applies to a table with secondary
     /// unique keys, because swapping unique values requires deleting and inserting whole rows. Finally, it applies to a table
     /// with a generated column, which not every server logs.
-    pub fn new(table: &TableSchema) -> Option<Self> {
+    pub fn new(table: &TargetTable) -> Option<Self> {
         let key = table.key.as_ref()?.columns.clone();
         let is_generated = table.columns.iter().any(|column| column.is_generated);
-        let is_whole = table.map.is_some() || table.has_secondary_unique || !table.cascades.is_empty() || is_generated;
+        let is_whole = table.has_secondary_unique || !table.cascades.is_empty() || is_generated;
         (!is_whole).then(|| Self {
             layout: RowLayout::new(table),
             key,
@@ -85,6 +85,7 @@ mod tests {
     use super::*;
     use crate::fixtures::table_of;
     use crate::row::layout::Row;
+    use crate::table::TableSchema;
     use crate::table::schema::{ColumnKind, SchemaId};
 
     const TABLE: SchemaId = SchemaId(3);
@@ -107,7 +108,10 @@ mod tests {
     }
 
     fn cut(change: Change) -> Change {
-        MinimalImages::new(&table()).unwrap().minimize(change).unwrap()
+        MinimalImages::new(&TargetTable::from(table()))
+            .unwrap()
+            .minimize(change)
+            .unwrap()
     }
 
     fn update(before: [Option<&[u8]>; 3], after: [Option<&[u8]>; 3]) -> Change {
@@ -159,7 +163,7 @@ mod tests {
         let is_cut = |change: &dyn Fn(&mut TableSchema)| {
             let mut table = table();
             change(&mut table);
-            MinimalImages::new(&table).is_some()
+            MinimalImages::new(&TargetTable::from(table)).is_some()
         };
         assert!(is_cut(&|_| {}));
         assert!(!is_cut(&|table| table.key = None));

@@ -1,8 +1,8 @@
 //! Derives a table's attributes and its [`Contract`] from its rule and from what the sink has found on the target.
 
+use crate::table::SourceTable;
 use crate::table::contract::{Contract, RowHistory, RowProvenance, TableKind, TargetRole};
 use crate::table::mapping::RowKind;
-use crate::table::schema::TableSchema;
 
 /// What happens on the target to a row that the source deletes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
@@ -37,17 +37,17 @@ pub struct TableAttributes {
 
 impl TableAttributes {
     /// Returns the attributes under the recorded contract. `table` is the source table with its mapping.
-    pub fn of(table: &TableSchema) -> Self {
+    pub fn of(table: &SourceTable) -> Self {
         let contract = table.contract();
         Self::new(table, contract.target(), contract.history())
     }
 
     /// Returns the attributes that the table's rule gives a table that the job creates.
-    pub fn from_rule(table: &TableSchema, target: TargetRole) -> Self {
+    pub fn from_rule(table: &SourceTable, target: TargetRole) -> Self {
         Self::new(table, target, &RowHistory::default())
     }
 
-    fn new(table: &TableSchema, target: TargetRole, history: &RowHistory) -> Self {
+    fn new(table: &SourceTable, target: TargetRole, history: &RowHistory) -> Self {
         let map = table.map.as_deref();
         let skipped = map.map_or(&[][..], |map| &map.skip);
         let has_filter = map.is_some_and(|map| map.filter.is_some());
@@ -121,13 +121,13 @@ impl TableAttributes {
 }
 
 /// Returns the table's `where` if the target can evaluate it.
-fn condition(table: &TableSchema) -> Option<&String> {
+fn condition(table: &SourceTable) -> Option<&String> {
     table.map.as_ref().filter(|map| !map.is_filter_hidden)?.filter.as_ref()
 }
 
 impl Contract {
     /// `table` is the source table with its mapping.
-    pub fn new(table: &TableSchema, target: TargetRole, mut history: RowHistory) -> Self {
+    pub fn new(table: &SourceTable, target: TargetRole, mut history: RowHistory) -> Self {
         let attributes = TableAttributes::new(table, target, &history);
         if attributes.owned_rows == OwnedRows::ByKey {
             history.provenance = RowProvenance::Mixed;

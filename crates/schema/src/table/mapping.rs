@@ -1,7 +1,7 @@
 //! How a table is mapped to the target: its name, its columns, and which rows and kinds of change are replicated.
 //!
 //! Built by `peer_replication::scope::table_map` when a job starts, and stored in the table's schema, so that a resumed job keeps the names
-//! that it started with. `TableSchema::on_target` is the table that the sink creates and writes. `peer_replication::scope::projection`
+//! that it started with. `SourceTable::on_target` is the table that the sink creates and writes. `peer_replication::scope::projection`
 //! converts rows to that form before they are sent.
 
 use serde::{Deserialize, Serialize};

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use crate::definition::data_type::DataType as T;
-use crate::table::schema::TableSchema;
+use crate::table::SourceTable;
 
 /// Whether this is a generated column that is ordinary on the target, and whose value the source can compute again.
-pub fn is_computable(table: &TableSchema, at: usize) -> bool {
+pub fn is_computable(table: &SourceTable, at: usize) -> bool {
     let column = &table.columns[at];
     let is_wanted = table.definition.server.is_mariadb() && column.is_generated && table.is_plain(&column.name);
     let is_supported = |own: &T| {
@@ -19,7 +19,7 @@ pub fn is_computable(table: &TableSchema, at: usize) -> bool {
 }
 
 /// Adds a column and all columns from which it is computed. Returns whether a local variable can replace each of them.
-pub fn add_inputs(table: &TableSchema, at: usize, inputs: &mut BTreeSet<usize>) -> bool {
+pub fn add_inputs(table: &SourceTable, at: usize, inputs: &mut BTreeSet<usize>) -> bool {
     let (definition, column) = (&table.definition, &table.definition.columns[at]);
     if matches!(
         column.data_type,

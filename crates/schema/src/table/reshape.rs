@@ -2,9 +2,10 @@
 
 use crate::definition::intent::ChangeIntent;
 use crate::sql::name::TableName;
-use crate::table::schema::{Cascade, TableSchema};
+use crate::table::TableSchema;
+use crate::table::schema::Cascade;
 
-/// Returns the renamed table, without its mapping. Self-referencing foreign keys are updated to the new name.
+/// Returns the renamed table. Self-referencing foreign keys are updated to the new name.
 pub fn renamed(table: &TableSchema, name: &TableName) -> TableSchema {
     moved(
         table,
@@ -13,11 +14,10 @@ pub fn renamed(table: &TableSchema, name: &TableName) -> TableSchema {
     )
 }
 
-/// Returns the table renamed to `name`, without its mapping. The `parent` callback maps the parent table of each foreign key.
+/// Returns the table renamed to `name`. The `parent` callback maps the parent table of each foreign key.
 pub fn moved(table: &TableSchema, name: &TableName, parent: impl Fn(&TableName) -> TableName) -> TableSchema {
     let mut moved = TableSchema {
         name: name.clone(),
-        map: None,
         ..table.clone()
     };
     let definition = moved.definition_mut();

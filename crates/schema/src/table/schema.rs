@@ -1,7 +1,6 @@
 //! The schema of a table: what is needed to read its row images and to write its rows.
 //!
-//! Derived from the table's definition (`definition`), stored in `peer_meta.table_definition`, and sent over the
-//! link as JSON. `ColumnKind` is the logical type, with all parameters that determine the binlog encoding of a value.
+//! Derived from the table's definition (`definition`). `ColumnKind` is the logical type, with all parameters that determine the binlog encoding of a value.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,8 +15,6 @@ use crate::definition::constraint::ForeignKey;
 use crate::definition::data_type::{DataType, Sign};
 use crate::definition::literal::Literal;
 use crate::sql::name::TableName;
-use crate::table::contract::Contract;
-use crate::table::mapping::TableMap;
 use crate::table::transform::ColumnRole;
 
 /// Number of a table within one subscription; rows on the link carry it instead of the table's name.
@@ -25,11 +22,9 @@ use crate::table::transform::ColumnRole;
 #[serde(transparent)]
 pub struct SchemaId(pub u32);
 
-/// A table's definition at one position of the binlog.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self")]
+/// The layout of a table's rows on either server. Code for which the side matters takes a `SourceTable` or a `TargetTable`.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableSchema {
-    /// Its name on the source.
     pub name: TableName,
     /// All columns in ordinal order, generated and invisible ones included: exactly the columns of a FULL row image.
     pub columns: Vec<Column>,
@@ -41,69 +36,16 @@ pub struct TableSchema {
     pub has_secondary_unique: bool,
     /// The default of each column by ordinal, as canonical bytes in hex. A column without an entry defaults to NULL or cannot be
     /// omitted from an INSERT. `None` if the definition was not read from a server.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defaults: Option<BTreeMap<usize, String>>,
     /// Foreign keys by which the engine changes rows of this table when its parents change.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cascades: Vec<Cascade>,
     /// The default collation of the table's schema when the job inspected the table. A schema that is created for the table gets
     /// the same collation. `None` if the table was not inspected on the source.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema_collation: Option<String>,
-    /// The definition in the source's terms. It is shared, because the tables of a job are cloned and compared at every schema change.
+    /// The definition in the source's dialect. The tables of a job are cloned and compared at every schema change, so it is shared.
     pub definition: Arc<TableDefinition>,
-    /// How the table is mapped to the target; `None` if it is replicated unchanged.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub map: Option<Box<TableMap>>,
-    /// Identifies the keys with which the target's values were hashed (`MaskKeys::fingerprint`); `None` without a hash mask.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mask_fingerprint: Option<String>,
-    /// The role of each column by ordinal. Empty except in the result of `on_target` for a transformed table.
-    #[serde(skip)]
+    /// The role of each column by ordinal. Empty except in the target table of a transformed table.
     pub roles: Vec<Option<ColumnRole>>,
-    /// What the sink knows about the target table. This state is preserved across schema changes.
-    pub state: TableState,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TableState {
-    /// Whether the table is being copied again into a staging table. The staging table receives all rows until it replaces
-    /// the live table.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_staged: bool,
-    /// While the table is staged: the live table's rows that the staging table replaces, as a row filter. `None` for all rows.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replaced_rows: Option<String>,
-    /// While the table is staged: the hash of the definition that the live table had when the staging table was created.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replaced_definition: Option<String>,
-    /// `None` until a MySQL sink has taken on the table. Read it with `TableSchema::contract`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub contract: Option<Box<Contract>>,
-    /// The command that caused the table's last resynchronization; `None` if a schema change did.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub resync_command: Option<ResyncCommand>,
-    /// The indexes that only the target has, and that its staging table must therefore get too.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub foreign_indexes: Vec<String>,
-    /// The generated columns that the target stores as ordinary columns, because it is not known to compute the same values.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub plain_columns: Vec<String>,
-    /// Whether digests treat the JSON number 1.0 as `1`. Set only during `peer verify`, when one of the two servers prints it
-    /// that way.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub ignores_zero_fractions: bool,
-    /// Whether ranges of rows are compared by CRC-32 instead of SHA-256. Set only during the comparison of `peer copy`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub uses_checksums: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ResyncCommand {
-    JobUpdate,
-    /// `peer resync` or `existing_table = "sync"`, which declare every row with a key of the source to be the job's.
-    Explicit,
 }
 
 impl TableSchema {
@@ -122,10 +64,7 @@ impl TableSchema {
             cascades: Vec::new(),
             schema_collation: None,
             definition: Arc::default(),
-            map: None,
-            mask_fingerprint: None,
             roles: Vec::new(),
-            state: TableState::default(),
         }
     }
 
@@ -150,6 +89,51 @@ impl TableSchema {
     /// Whether the source omitted the cascades of one of the table's foreign keys from its binlog when the table was read.
     pub fn has_unlogged_cascades(&self) -> bool {
         self.cascades.iter().any(|cascade| cascade.is_unlogged)
+    }
+
+    /// Returns the role of a target table's column; `None` if it holds the source's values.
+    pub fn role(&self, at: usize) -> Option<ColumnRole> {
+        self.roles.get(at).copied().flatten()
+    }
+
+    /// Returns the ordinal of a target table's first column with this role.
+    pub fn column_with(&self, role: ColumnRole) -> Option<usize> {
+        self.roles.iter().position(|own| *own == Some(role))
+    }
+
+    /// Whether a column of a target table must have the same value as in the source's projected row.
+    pub fn is_compared(&self, at: usize) -> bool {
+        self.role(at) != Some(ColumnRole::CommitTime)
+    }
+
+    /// Returns the key columns that servers may sort differently. Only numbers and temporal values sort alike everywhere.
+    pub fn server_sorted_columns(&self) -> impl Iterator<Item = &Column> {
+        use ColumnKind as K;
+        let ordinals = self.key.iter().flat_map(|key| &key.columns);
+        let columns = ordinals.filter(|at| self.role(**at).is_none()).map(|at| &self.columns[*at]);
+        columns.filter(|column| {
+            let is_number = matches!(
+                column.kind,
+                K::Int { .. } | K::Decimal { .. } | K::Float | K::Double | K::Bit { .. }
+            );
+            let is_temporal = matches!(
+                column.kind,
+                K::Year | K::Date | K::Time { .. } | K::DateTime { .. } | K::Timestamp { .. }
+            );
+            !is_number && !is_temporal
+        })
+    }
+
+    /// Whether the column at this ordinal is anything but a virtual column.
+    pub fn is_stored(&self, at: usize) -> bool {
+        let column = &self.columns[at];
+        !column.is_generated || self.definition.column(&column.name).is_some_and(ColumnDefinition::is_stored)
+    }
+
+    /// Returns the names of the table's key columns in lower case; empty for a keyless table.
+    pub fn key_names(&self) -> Vec<String> {
+        let key_columns = self.key.iter().flat_map(|key| &key.columns);
+        key_columns.map(|at| self.columns[*at].name.to_lowercase()).collect()
     }
 
     pub fn definition_mut(&mut self) -> &mut TableDefinition {

@@ -10,7 +10,7 @@ use peer_replication::job::kafka::{DebeziumSpec, DebeziumVersion, RecordSpec};
 use peer_replication::stream::DdlKind;
 use peer_schema::sql::name::{TableName, quoted};
 use peer_schema::sql::token::{Escapes, tokens};
-use peer_schema::table::{Column, TableSchema};
+use peer_schema::table::{Column, TargetTable};
 
 use crate::format::column::members;
 use crate::format::debezium::connect_schema::ConnectSchema;
@@ -39,7 +39,7 @@ struct Statement<'a> {
     table: Option<String>,
     /// The type of change, the table's name, and its new definition (`None` if it was dropped). The whole field is `None` if the
     /// statement does not create, alter or drop a table, as with `CREATE INDEX` or `TRUNCATE`.
-    change: Option<(&'static str, &'a TableName, Option<&'a TableSchema>)>,
+    change: Option<(&'static str, &'a TableName, Option<&'a TargetTable>)>,
 }
 
 impl SchemaChangeTopic {
@@ -95,7 +95,7 @@ impl SchemaChangeTopic {
         })
     }
 
-    fn table(&self, table: &TableSchema) -> JsonWriter {
+    fn table(&self, table: &TargetTable) -> JsonWriter {
         let comment = table.definition.options.comment();
         let columns = declared_columns(table).zip(1..);
         let columns = columns.map(|((column, declared), position)| self.column(column, &declared, position));
@@ -156,7 +156,7 @@ impl<'a> Statement<'a> {
                 statements.extend(recreate.map(|sql| Self::for_database(sql, database)));
             }
             statements.push(Self::for_database(format!("USE {}", quoted(database)), database));
-            let create = |table: &&'a TableSchema| {
+            let create = |table: &&'a TargetTable| {
                 Self::for_table(&table.definition.show(&table.name), "CREATE", &table.name, Some(table))
             };
             statements.extend(tables.iter().map(create));
@@ -204,7 +204,7 @@ impl<'a> Statement<'a> {
         }
     }
 
-    fn for_table(sql: &str, kind: &'static str, name: &'a TableName, after: Option<&'a TableSchema>) -> Self {
+    fn for_table(sql: &str, kind: &'static str, name: &'a TableName, after: Option<&'a TargetTable>) -> Self {
         Self {
             sql: sql.to_owned(),
             database: &name.schema,
@@ -220,7 +220,7 @@ impl<'a> Statement<'a> {
     }
 }
 
-fn create_database(table: &TableSchema) -> String {
+fn create_database(table: &TargetTable) -> String {
     let options = table.schema_collation.as_ref().map(|collation| {
         let charset = collation.split('_').next().unwrap_or_default();
         format!(" CHARSET {charset} COLLATE {collation}")

@@ -4,7 +4,7 @@ use peer_flow::byte_channel::SizedItem;
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ItemReceiver, ReceivedItem};
 use peer_replication::stream::{Chunk, Item, ResyncStep, StepContent, TransactionSet};
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 use tracing::info;
 
 use crate::schema::inspect::TABLES_PER_BATCH;
@@ -133,7 +133,7 @@ pub(super) async fn reset(pipeline: &mut ApplyPipeline<'_>, id: SchemaId) -> Res
 pub(super) async fn swap_staged_tables(pipeline: &mut ApplyPipeline<'_>) -> Result<(), FlowError> {
     loop {
         let progress = pipeline.progress();
-        let is_done = |table: &TableSchema| progress.copy.iter().any(|row| row.is_done && row.table == table.name);
+        let is_done = |table: &SourceTable| progress.copy.iter().any(|row| row.is_done && row.table == table.name);
         let Some(at) = progress
             .tables
             .iter()

@@ -20,7 +20,7 @@ use peer_flow::error::FlowError;
 use peer_flow::sink::{ApplyJob, ItemReceiver, ReceivedItem, Sink, SinkReporter, StreamEnd};
 use peer_replication::stream::{CopyPlan, CopyRow, Item, Progress, TransactionSet};
 use peer_schema::row::auto_increment;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -36,7 +36,7 @@ const REPORT_TABLES_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Applier<'a> {
     pipeline: ApplyPipeline<'a>,
     /// The tables announced before the start of a new job; `None` if the target already has progress.
-    first_tables: Option<Vec<TableSchema>>,
+    first_tables: Option<Vec<SourceTable>>,
     comparer: Comparer,
 }
 
@@ -208,9 +208,9 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    async fn register_table(&mut self, id: SchemaId, mut table: TableSchema) -> Result<(), FlowError> {
+    async fn register_table(&mut self, id: SchemaId, mut table: SourceTable) -> Result<(), FlowError> {
         if let Some(first) = &mut self.first_tables {
-            self.pipeline.grouper().set_table(id, table.on_target().into_owned());
+            self.pipeline.grouper().set_table(id, table.on_target());
             match id.0 as usize {
                 at if at < first.len() => first[at] = table,
                 at if at == first.len() => first.push(table),
@@ -238,7 +238,7 @@ impl<'a> Applier<'a> {
             self.pipeline.target().online_changes().interrupt_counts().await?;
             return Ok(self.pipeline.target().table_manager().raise_counter(&table, next).await?);
         }
-        self.pipeline.grouper().set_table(id, table.on_target().into_owned());
+        self.pipeline.grouper().set_table(id, table.on_target());
         self.pipeline.target().table_manager().register_table(id, &table).await?;
         self.pipeline.find_row_event_tables().await
     }

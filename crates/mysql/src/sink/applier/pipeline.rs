@@ -43,7 +43,7 @@ impl<'a> ApplyPipeline<'a> {
     pub(super) fn new(target: &'a mut Target, job: &'a ApplyJob, report: &'a SinkReporter) -> Self {
         let mut grouper = Grouper::new(job.limits.group_limits());
         for (id, table) in (0..).map(SchemaId).zip(&target.progress().tables) {
-            grouper.set_table(id, table.on_target().into_owned());
+            grouper.set_table(id, table.on_target());
         }
         target
             .queue_mut()
@@ -158,7 +158,7 @@ impl<'a> ApplyPipeline<'a> {
             .zip(tables)
             .filter(|(id, _)| changed.contains(&(id.0 as usize)))
         {
-            self.grouper.set_table(id, table.on_target().into_owned());
+            self.grouper.set_table(id, table.on_target());
         }
         self.target.table_manager().refresh_tables(changed).await?;
         self.accept_minimal_images();

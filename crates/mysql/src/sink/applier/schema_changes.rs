@@ -9,7 +9,7 @@ use peer_replication::job::skip::ddl_without_effect;
 use peer_replication::planner::{DdlMode, DdlRequest};
 use peer_replication::redactable;
 use peer_replication::stream::{CopyRow, Ddl, ListEdit, Resumption, ScopeChange, TransactionSet};
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
@@ -143,7 +143,7 @@ async fn build_indexes(pipeline: &mut ApplyPipeline<'_>, is_needed: &(dyn Fn(&Co
 }
 
 /// Skips a schema change at an operator's request. If later rows could not be applied without it, the job pauses instead.
-async fn skip_schema_change(pipeline: &mut ApplyPipeline<'_>, ddl: &Ddl) -> Result<(Seq, ListEdit<TableSchema>), FlowError> {
+async fn skip_schema_change(pipeline: &mut ApplyPipeline<'_>, ddl: &Ddl) -> Result<(Seq, ListEdit<SourceTable>), FlowError> {
     let reason = match ddl_without_effect(ddl, &pipeline.progress().tables) {
         Ok(left) => {
             info!(gtid = %ddl.gtid, "a schema change was skipped");
@@ -182,7 +182,7 @@ async fn run_schema_change(
     ddl: &Ddl,
     mode: DdlMode,
     approval: Option<ApprovalReason>,
-) -> Result<(Seq, ListEdit<TableSchema>), FlowError> {
+) -> Result<(Seq, ListEdit<SourceTable>), FlowError> {
     pipeline.meter().start_statement(ddl.headline());
     let request = DdlRequest {
         counted_rows: pipeline.target().online_changes().prepare_for(ddl).await?,

@@ -20,7 +20,7 @@ use peer_replication::stream::{
 };
 use peer_schema::row::key::key_of;
 use peer_schema::row::{Change, Key, Row, cascade};
-use peer_schema::table::SchemaId;
+use peer_schema::table::{SchemaId, SourceTable, TableSchema};
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -137,7 +137,11 @@ impl LocalWrites {
     ) -> Result<Self, Error> {
         let sink = job.spec.require_mysql("reverse_job").map_err(Error::unsuitable_because)?;
         let options = ReaderOptions::for_job(&job.cluster_id, owner.job(), 0, start.after, HEARTBEAT);
-        let schemas = tables.in_order().into_iter().map(|(id, table)| (id, table.schema.clone()));
+        // The target is the source of this log.
+        let schemas = tables
+            .in_order()
+            .into_iter()
+            .map(|(id, table)| (id, SourceTable::from(TableSchema::clone(&table.schema))));
         let mut reader = BinlogReader::open(owner.database(), options, Scope::of(schemas.collect(), &[], None))
             .await?
             .with_origin_schema(&sink.meta_schema)
@@ -393,7 +397,7 @@ fn referenced_columns(tables: &GroupTables) -> HashMap<SchemaId, (BTreeSet<usize
     let tables = tables.in_order();
     let children: Vec<_> = tables.iter().filter(|(_, table)| !table.schema.cascades.is_empty()).collect();
     let entry = |(id, parent): &(SchemaId, Arc<GroupTable>)| {
-        let columns = cascade::referenced(&parent.schema, children.iter().map(|(_, child)| &child.schema))?;
+        let columns = cascade::referenced(&parent.schema, children.iter().map(|(_, child)| &*child.schema))?;
         let mut parents = vec![&parent.schema.name];
         let mut reached = Vec::new();
         while let Some(name) = parents.pop() {

@@ -15,7 +15,7 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::planner::ProtectedRows;
 use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{OwnedRows, SchemaId, TableSchema};
+use peer_schema::table::{OwnedRows, SchemaId, SourceTable};
 
 use crate::error::{Error, MismatchedRow};
 use crate::sink::conflicts::local_writes::ResolvedChange;
@@ -26,7 +26,7 @@ use crate::sink::conflicts::stale_tables::Displacement;
 use crate::sink::owner::Owner;
 use crate::sink::rows::apply_session::ApplySession;
 use crate::sink::rows::statement::TableSql;
-use crate::sink::target_tables::{TargetTable, outside_rows};
+use crate::sink::target_tables::{WritableTable, outside_rows};
 
 /// The outcome of writing a change to a table that may have stale rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,14 +92,14 @@ impl RowConflict {
 pub(crate) struct RowResolver<'a> {
     pub apply: &'a mut ApplySession,
     pub owner: &'a Owner,
-    pub table: &'a TargetTable,
+    pub table: &'a WritableTable,
     pub sql: &'a TableSql,
     pub tables: &'a GroupTables,
     pub policy: ConflictPolicy,
     /// The job has paused at this transaction before, so an operator may have applied the change by hand.
     pub has_paused: bool,
     /// The job's tables, whose boundaries the policy must respect. Empty if an operator has chosen the policy for this transaction.
-    pub bounded_tables: &'a [TableSchema],
+    pub bounded_tables: &'a [SourceTable],
 }
 
 impl RowResolver<'_> {

@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn row_keeps_column_order() {
-        let image = display(&GroupTable::new(table_with_key()), &row(7, -1));
+        let image = display(&GroupTable::new(table_with_key().into()), &row(7, -1));
         assert_eq!(image.0, [("id".to_owned(), 7.into()), ("v".to_owned(), (-1).into())]);
     }
 

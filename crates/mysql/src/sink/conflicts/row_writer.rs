@@ -13,7 +13,7 @@ use crate::sink::rows::apply_session::{ApplySession, GroupFailure, SAVEPOINT};
 use crate::sink::rows::generated_check::{COMPARISON, SIZE_CHECK};
 use crate::sink::rows::row_events::is_row_event;
 use crate::sink::rows::statement::CheckedStatement;
-use crate::sink::target_tables::{PREFER_SQL, TargetTable};
+use crate::sink::target_tables::{PREFER_SQL, WritableTable};
 
 /// Duplicate value in a unique key.
 const DUPLICATE: u16 = 1062;
@@ -35,11 +35,11 @@ pub(super) enum WriteAttempt {
 
 pub(super) struct RowWriter<'a> {
     apply: &'a mut ApplySession,
-    table: &'a TargetTable,
+    table: &'a WritableTable,
 }
 
 impl<'a> RowWriter<'a> {
-    pub(super) fn new(apply: &'a mut ApplySession, table: &'a TargetTable) -> Self {
+    pub(super) fn new(apply: &'a mut ApplySession, table: &'a WritableTable) -> Self {
         Self { apply, table }
     }
 
@@ -128,7 +128,7 @@ impl<'a> RowWriter<'a> {
         let attempt = match self.run_in_source_zone(effect, check).await {
             Err(error) if may_retry && error.server_code().is_some() && error.disposition() == Disposition::Fatal => {
                 self.apply.session().execute("ROLLBACK TO SAVEPOINT one").await?;
-                let as_sql = TargetTable {
+                let as_sql = WritableTable {
                     events: None,
                     ..self.table.clone()
                 };
@@ -198,7 +198,7 @@ impl<'a> RowWriter<'a> {
         let Some(events) = current.and_then(|current| events.for_refused_values(&Column::all(&current))) else {
             return Err(error);
         };
-        let table = TargetTable {
+        let table = WritableTable {
             events: Some(events.into()),
             ..self.table.clone()
         };

@@ -13,7 +13,7 @@ use peer_schema::quote;
 use peer_schema::row::Key;
 use peer_schema::sql::name::is_same_name;
 use peer_schema::table::compatibility::overflow_condition;
-use peer_schema::table::{Column, SchemaId, TableSchema};
+use peer_schema::table::{Column, OwnedPart, SchemaId, TableSchema};
 
 use crate::error::Error;
 use crate::sink::committed_progress::CommittedProgress;
@@ -26,8 +26,7 @@ const ALL_ROWS: &str = "TRUE";
 
 #[derive(Clone, Debug)]
 pub(crate) struct StaleTable {
-    /// The result of `TableSchema::owned_part`.
-    pub table: Arc<TableSchema>,
+    pub table: Arc<OwnedPart>,
     /// What happens to a row that the source lacks.
     pub on_surplus: SurplusRows,
     /// See the fields of the same names in `RepairLimits`.
@@ -93,7 +92,7 @@ impl StaleTable {
             on_surplus: limits.surplus_rows,
             has_irreplaceable_rows: limits.has_irreplaceable_rows,
             has_foreign_columns: limits.has_foreign_columns,
-            is_ordered: has_same_order(&table, &limits.current),
+            is_ordered: has_same_order(&table.table, &limits.current),
             table: Arc::new(table),
             unsummarized: unwritten.clone(),
             unwritten,

@@ -3,7 +3,7 @@
 use peer_replication::ids::Seq;
 use peer_replication::planner::{Clearing, CopyRestart, StagingEnd, StagingStart, plan};
 use peer_replication::stream::{CopyRow, ExistingRowsAction, ProgressEdit};
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
@@ -97,7 +97,7 @@ pub(crate) async fn end_staging(position: usize, committer: &mut Committer, regi
 }
 
 /// Returns the next progress, with `table` at this position.
-fn with_table(committer: &Committer, position: usize, table: TableSchema) -> NextProgress {
+fn with_table(committer: &Committer, position: usize, table: SourceTable) -> NextProgress {
     let progress = committer.committed().get();
     let mut next = committer.committed().next();
     if progress.tables[position] != table {

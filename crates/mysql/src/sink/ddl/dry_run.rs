@@ -20,7 +20,7 @@ use peer_schema::definition::{TableDefinition, unportable_columns};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::{hash64, hex256};
-use peer_schema::table::TableSchema;
+use peer_schema::table::{TableSchema, TargetTable};
 use peer_upgrade::meta_schema::FENCE_COMMENT;
 use tokio::time::Instant;
 
@@ -65,7 +65,7 @@ pub(crate) struct RejectedTable {
 pub(crate) async fn dry_run(
     endpoint: &Database,
     meta: &Meta,
-    tables: &[TableSchema],
+    tables: &[TargetTable],
     limit: Duration,
 ) -> Result<DryRunResult, Error> {
     let deadline = Instant::now() + limit;
@@ -85,7 +85,7 @@ struct Scratch<'a> {
     prefix: String,
     made: Vec<String>,
     /// The definitions of the job's tables that were created, under their scratch names.
-    tables: Vec<TableSchema>,
+    tables: Vec<TargetTable>,
     /// The real name that each scratch name represents.
     names: BTreeMap<String, String>,
 }
@@ -113,7 +113,7 @@ impl<'a> Scratch<'a> {
         })
     }
 
-    async fn create_all(&mut self, tables: &[TableSchema], deadline: Instant) -> Result<DryRunResult, Error> {
+    async fn create_all(&mut self, tables: &[TargetTable], deadline: Instant) -> Result<DryRunResult, Error> {
         let mut answers = DryRunResult::default();
         let places = TableGroups::new(tables);
         for (at, table) in tables.iter().enumerate() {
@@ -147,7 +147,7 @@ impl<'a> Scratch<'a> {
         Ok(answers)
     }
 
-    async fn create(&mut self, table: &TableSchema, places: &TableGroups<'_>) -> Result<(), Error> {
+    async fn create(&mut self, table: &TargetTable, places: &TableGroups<'_>) -> Result<(), Error> {
         require_features(table, self.session.flavor().server()).map_err(Error::stopped)?;
         for parent in table.definition.parents() {
             if places.find(parent).is_none() {
@@ -166,7 +166,7 @@ impl<'a> Scratch<'a> {
 
     /// A temporary table is much faster to create and drop. A refusal proves nothing, because it needs another privilege and lacks some
     /// features.
-    async fn accepts_as_temporary(&mut self, table: &TableSchema) -> bool {
+    async fn accepts_as_temporary(&mut self, table: &TargetTable) -> bool {
         let definition = table.translated(self.session.flavor().server());
         let Some(sql) = definition.create_temporary_statement(&table.name) else {
             return false;
@@ -192,17 +192,17 @@ impl<'a> Scratch<'a> {
         };
         definition.foreign_keys.clear();
         definition.checks.clear();
-        let stub = TableSchema::defined(name, definition);
+        let stub = TargetTable::from(TableSchema::defined(name, definition));
         // A stand-in that cannot be created is treated as a missing table.
         if create::create_table(self.session, &stub, &[]).await.is_ok() {
-            self.made.push(stub.name.table);
+            self.made.push(stub.name.table.clone());
         }
         Ok(())
     }
 
     /// Returns the table under a scratch name. Constraint names must be unique in a schema, so each constraint gets a name that no
     /// other test uses.
-    fn moved(&mut self, table: &TableSchema, places: &TableGroups<'_>) -> TableSchema {
+    fn moved(&mut self, table: &TargetTable, places: &TableGroups<'_>) -> TargetTable {
         let name = self.scratch_table(&table.name, places);
         let mut definition = TableDefinition::clone(&table.definition);
         definition.make_plain(&unportable_columns(&table.definition, self.session.flavor().server()));
@@ -212,7 +212,7 @@ impl<'a> Scratch<'a> {
         for name in keys.chain(definition.checks.iter_mut().map(|check| &mut check.name)) {
             *name = self.scratch_name(&format!("c{}", self.names.len()), name);
         }
-        TableSchema::defined(name, definition)
+        TargetTable::from(TableSchema::defined(name, definition))
     }
 
     /// Returns the scratch table that represents one of the job's tables, or a parent outside the job.
@@ -287,9 +287,9 @@ struct TableGroups<'a> {
 }
 
 impl<'a> TableGroups<'a> {
-    fn new(tables: &'a [TableSchema]) -> Self {
+    fn new(tables: &'a [TargetTable]) -> Self {
         let mut known: HashMap<String, usize> = HashMap::new();
-        let body = |table: &TableSchema| String::from(TableDefinition::clone(&table.definition));
+        let body = |table: &TargetTable| String::from(TableDefinition::clone(&table.definition));
         let mut groups = Self {
             parents: HashSet::new(),
             first: tables

@@ -10,7 +10,7 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::planner::{Expectation, Notice, Step, TargetFacts};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::TargetTable;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -207,7 +207,7 @@ async fn change_rows(session: &mut Session, table: &TableName, sql: String) -> R
 
 /// Records each success in `facts`. A later plan deals with the other tables.
 async fn create_in_parallel(
-    tables: &[TableSchema],
+    tables: &[TargetTable],
     committer: &mut Committer,
     created: &AtomicUsize,
     facts: &mut TargetFacts,
@@ -241,7 +241,7 @@ async fn create_in_parallel(
 /// Takes tables by the shared index `next`, and returns those that were created.
 async fn create_until_done<'a>(
     session: &mut Session,
-    tables: &'a [TableSchema],
+    tables: &'a [TargetTable],
     next: &AtomicUsize,
     created: &AtomicUsize,
 ) -> Result<Vec<&'a TableName>, Error> {

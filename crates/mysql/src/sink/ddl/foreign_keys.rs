@@ -5,7 +5,7 @@ use peer_schema::definition::ForeignKey;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::hash64;
-use peer_schema::table::TableSchema;
+use peer_schema::table::TargetTable;
 
 use crate::error::Error;
 use crate::schema::inspect;
@@ -16,7 +16,7 @@ use crate::sink::tables::ddl_session;
 /// that renamed them. `tables` holds target definitions. The keys then refer to `replacement`, which must not exist yet.
 pub(super) async fn update_referenced_columns(
     session: &mut Session,
-    tables: &[TableSchema],
+    tables: &[TargetTable],
     parent: &TableName,
     replacement: &TableName,
 ) -> Result<(), Error> {

@@ -16,7 +16,7 @@ use peer_replication::stream::CopyRow;
 use peer_schema::definition::{Index, IndexKind};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TargetTable};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, info, warn};
 
@@ -223,7 +223,7 @@ pub(crate) async fn relax_unique_keys(id: SchemaId, keys: &[Index], committer: &
     committer.owner().close_session(session).await
 }
 
-async fn build(mut session: Session, table: TableSchema, is_exclusive: bool) -> Result<(), Error> {
+async fn build(mut session: Session, table: TargetTable, is_exclusive: bool) -> Result<(), Error> {
     // A table that was dropped on the target is reported by its next change.
     let Some(current) = inspect::definition(&mut session, &table.name).await? else {
         session.close().await;

@@ -2,7 +2,7 @@
 
 use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::planner::{Halt, Plan, PlanNote, Refusal, Step, TargetFacts, TargetSettings};
+use peer_replication::planner::{Halt, PlanNote, Refusal, Step, TargetFacts, TargetPlan, TargetSettings};
 use peer_replication::stream::Progress;
 use peer_schema::sql::name::TableName;
 use tracing::field::display;
@@ -13,6 +13,8 @@ use crate::sink::committer::Committer;
 use crate::sink::ddl::executor::{Executor, write_journal};
 use crate::sink::ownership::journal;
 use crate::sink::tables::{facts, shared};
+
+const TABLE_EXISTS: u16 = 1050;
 
 /// Nothing may be in flight while it exists. It keeps its facts and its locks from one event to the next.
 #[derive(Debug)]
@@ -39,7 +41,7 @@ impl PlanRunner {
     pub(super) async fn run<T: Send>(
         &mut self,
         committer: &mut Committer,
-        planner: impl Fn(&TargetSettings, &Progress, &TargetFacts) -> Result<Plan<T>, Halt> + Send + Sync,
+        planner: impl Fn(&TargetSettings, &Progress, &TargetFacts) -> Result<TargetPlan<T>, Halt> + Send + Sync,
     ) -> Result<T, Error> {
         let mut done = Vec::new();
         let mut refused: Option<(Step, Error)> = None;
@@ -59,10 +61,14 @@ impl PlanRunner {
                     done.push(step);
                     continue;
                 };
-                let Some((table, refusal)) = refusal(&step, &error) else {
-                    return Err(give_up(committer, &step, error).await);
-                };
-                self.facts.table_mut(table).refusals.push(refusal);
+                match (&step, refusal(&step, &error)) {
+                    (_, Some((table, refusal))) => self.facts.table_mut(table).refusals.push(refusal),
+                    // Another job that starts at the same time may have created it.
+                    (Step::CreateTable { table, .. }, None) if error.server_code() == Some(TABLE_EXISTS) => {
+                        self.facts.forget(&table.name)
+                    }
+                    _ => return Err(give_up(committer, &step, error).await),
+                }
                 refused = Some((step, error));
                 break;
             }
@@ -76,8 +82,8 @@ impl PlanRunner {
     async fn plan<T: Send>(
         &mut self,
         committer: &mut Committer,
-        planner: &(impl Fn(&TargetSettings, &Progress, &TargetFacts) -> Result<Plan<T>, Halt> + Sync),
-    ) -> Result<Plan<T>, Error> {
+        planner: &(impl Fn(&TargetSettings, &Progress, &TargetFacts) -> Result<TargetPlan<T>, Halt> + Sync),
+    ) -> Result<TargetPlan<T>, Error> {
         let meta = committer.owner().meta().clone();
         loop {
             match planner(&self.settings, committer.committed().get(), &self.facts) {

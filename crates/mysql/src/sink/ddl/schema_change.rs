@@ -7,7 +7,7 @@ use peer_replication::planner::{DdlRequest, SchemaChange, TargetSettings, plan};
 use peer_replication::redactable;
 use peer_replication::stream::{Ddl, DdlStep, ListEdit, Progress};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::error::Error;
 use crate::error::error_fix::schema_change_fix;
@@ -27,7 +27,7 @@ pub(crate) async fn run(
     request: &DdlRequest,
     settings: TargetSettings,
     committer: &mut Committer,
-) -> Result<(Seq, ListEdit<TableSchema>), Error> {
+) -> Result<(Seq, ListEdit<SourceTable>), Error> {
     let mut runner = PlanRunner::open(committer, settings).await?;
     if committer.owner().has_loop_guard() {
         let origin = ddl.origin.through(&committer.committed().get().source_uuid);

@@ -8,7 +8,7 @@ use peer_schema::definition::{CheckConstraint, ForeignKey, TableDefinition};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::target_table::{retired_name, staging_name};
-use peer_schema::table::{Column, ColumnKind, TableSchema, reshape};
+use peer_schema::table::{Column, ColumnKind, TargetTable};
 use tracing::warn;
 
 use crate::error::Error;
@@ -21,14 +21,14 @@ use crate::sink::tables::{create, ddl_session};
 /// Creates the staging table for the target table `wanted`. See `Step::CreateStagingTable`.
 pub(super) async fn create(
     session: &mut Session,
-    wanted: &TableSchema,
+    wanted: &TargetTable,
     foreign_indexes: &[String],
-    related: &[TableSchema],
+    related: &[TargetTable],
 ) -> Result<(), Error> {
     let staging = staging_name(&wanted.name);
     let live = inspect::definition(session, &wanted.name).await?.unwrap_or_default();
     drop_constraints(session, wanted, &live).await?;
-    create::create_table(session, &reshape::renamed(wanted, &staging), related).await?;
+    create::create_table(session, &wanted.staging_table(), related).await?;
     for index in foreign_indexes.iter().filter_map(|name| live.index(name)) {
         match ddl_session::alter(session, &staging, &format!("ADD {}", index.sql(live.server.family))).await {
             Err(error @ Error::Server { .. }) if error.disposition() == Disposition::Fatal => {
@@ -43,7 +43,7 @@ pub(super) async fn create(
 /// See `Step::ReleaseConstraints`.
 pub(super) async fn release_constraints(
     session: &mut Session,
-    table: &TableSchema,
+    table: &TargetTable,
     only: Option<&[String]>,
 ) -> Result<(), Error> {
     let mut live = inspect::definition(session, &table.name).await?.unwrap_or_default();
@@ -57,7 +57,7 @@ pub(super) async fn release_constraints(
 /// Drops constraints from a live table that is about to be replaced. This frees their names for the staging table, because
 /// constraint names must be unique in a schema. It also prevents the stale table's foreign keys from blocking changes to their
 /// parent tables.
-async fn drop_constraints(session: &mut Session, wanted: &TableSchema, live: &TableDefinition) -> Result<(), Error> {
+async fn drop_constraints(session: &mut Session, wanted: &TargetTable, live: &TableDefinition) -> Result<(), Error> {
     let server = session.flavor().server();
     let needed = wanted.translated(server).checks;
     // In MariaDB, the name of a check is unique only in its table.
@@ -168,7 +168,7 @@ pub(super) async fn abandon(session: &mut Session, meta: &Meta, live: &TableName
 }
 
 /// Restores the constraints that a table has given up for its staging table.
-pub(super) async fn restore_constraints(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
+pub(super) async fn restore_constraints(session: &mut Session, table: &TargetTable) -> Result<(), Error> {
     let Some(live) = inspect::definition(session, &table.name).await? else {
         return Ok(());
     };

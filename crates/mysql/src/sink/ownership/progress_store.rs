@@ -12,7 +12,7 @@ use peer_replication::stream::{
 use peer_schema::quote;
 use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -144,14 +144,14 @@ fn is_copied(state: &str) -> bool {
     matches!(state, "indexing" | "done")
 }
 
-pub(crate) async fn read_tables(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<TableSchema>, Error> {
+pub(crate) async fn read_tables(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<SourceTable>, Error> {
     let job_rows = meta.job_rows("table_definition", job);
     let sql = format!("SELECT definition FROM {job_rows} ORDER BY ordinal");
     let definitions: Vec<String> = session.rows_up_to(DEFINITIONS_BYTES_MAX, sql).await?;
     definitions.iter().map(|text| parse_definition(session, text)).collect()
 }
 
-pub(super) fn parse_definition(session: &Session, text: &str) -> Result<TableSchema, Error> {
+pub(super) fn parse_definition(session: &Session, text: &str) -> Result<SourceTable, Error> {
     serde_json::from_str(text).map_err(|error| session.unexpected(error.to_string(), "a table's definition as JSON"))
 }
 
@@ -212,7 +212,7 @@ pub(crate) fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &Cop
     )
 }
 
-pub(super) fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version: Seq, table: &TableSchema) -> String {
+pub(super) fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version: Seq, table: &SourceTable) -> String {
     let definition = serde_json::to_string(table).expect("a definition has only text keys");
     format!(
         "INSERT INTO {} (job, incarnation, schema_name, table_name, commit_seq, definition, ordinal) \

@@ -17,7 +17,7 @@ use peer_replication::scope::JobScope;
 use peer_replication::stream::{Catalog, CopyRow, TransactionSet};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use peer_schema::table::target_table::{rebuilt_name, replaced_name, staging_name};
 use tracing::warn;
 
@@ -98,7 +98,7 @@ impl Ownership {
     }
 
     /// Returns a job's tables as last committed, and the copy progress of each.
-    pub async fn tables(&self, job: &JobId) -> Result<(Vec<TableSchema>, Vec<CopyRow>), Error> {
+    pub async fn tables(&self, job: &JobId) -> Result<(Vec<SourceTable>, Vec<CopyRow>), Error> {
         let Some(mut session) = self.open(job).await? else {
             return Ok(Default::default());
         };

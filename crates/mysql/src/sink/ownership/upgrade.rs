@@ -12,7 +12,7 @@ use peer_replication::ids::{Epoch, Incarnation, JobId, JobName};
 use peer_replication::job::MysqlSink;
 use peer_schema::quote::{self, NOT_A_VIEW};
 use peer_schema::stable_hash::{hash64, hex256};
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use peer_upgrade::journal::former_hash;
 use peer_upgrade::meta_schema::MetaStep;
 use peer_upgrade::table::{self, PROVISIONAL_FIELD};
@@ -55,7 +55,11 @@ async fn add_target_key(session: &mut Session, meta: &Meta) -> Result<(), Error>
         "ALTER TABLE {table} ADD {TARGET_KEY} VARCHAR(129) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin \
          AS (LEFT(LOWER({TARGET_NAME}), 129)) STORED, ADD KEY ({TARGET_KEY})"
     );
-    match session.execute(sql).await {
+    // The commits of other jobs would queue behind a waiting ALTER.
+    session.execute("SET SESSION lock_wait_timeout = 1").await?;
+    let outcome = session.execute(sql).await;
+    session.execute("SET SESSION lock_wait_timeout = 10").await?;
+    match outcome {
         Err(error) if !error.is_connection_gone() => {
             debug!(schema = meta.schema(), %error, "the definitions have no index by target table");
             Ok(())
@@ -246,7 +250,7 @@ async fn rehash_statement(
     session: &mut Session,
     meta: &Meta,
     job: &JobId,
-    tables: &[TableSchema],
+    tables: &[SourceTable],
 ) -> Result<Option<String>, Error> {
     let sql = format!(
         "SELECT before_hash FROM {} AND state = 'intent'",
@@ -255,7 +259,7 @@ async fn rehash_statement(
     let Some(recorded) = session.first::<String>(sql).await? else {
         return Ok(None);
     };
-    for name in tables.iter().map(TableSchema::target_name) {
+    for name in tables.iter().map(SourceTable::target_name) {
         // Read in this order, because the former owner's statement may complete in between.
         let Some(definition) = inspect::definition(session, name).await? else {
             continue;

@@ -19,7 +19,7 @@ use peer_schema::definition::{
 };
 use peer_schema::quote;
 use peer_schema::sql::name::{TableName, is_same_name};
-use peer_schema::table::TableSchema;
+use peer_schema::table::{TableSchema, TargetTable};
 
 use crate::error::Error;
 use crate::error::error_fix::suggested_fix;
@@ -55,6 +55,8 @@ pub(super) async fn check(
         .tables
         .iter()
         .filter(|table| !present.contains(&table.target))
+        // The first shard creates a merged table.
+        .unique_by(|table| &table.target)
         .collect();
     if missing.is_empty() {
         findings.push(Check::new(ErrorCode::DefinitionRejected, OBJECT).ok("the target has every table"));
@@ -62,7 +64,7 @@ pub(super) async fn check(
     }
     findings.extend(check_privileges(&missing, grants));
     findings.extend(check_names(session, &missing).await?);
-    let schemas: Vec<TableSchema> = missing.iter().filter_map(|table| schema_of(table)).collect();
+    let schemas: Vec<TargetTable> = missing.iter().filter_map(|table| schema_of(table)).collect();
     let meta = Meta::new(spec.sink.meta_schema());
     let target = session.database().clone();
     match dry_run(&target, &meta, &schemas, TIMEOUT).await {
@@ -79,7 +81,7 @@ pub(super) async fn check(
 
 const OBJECT: &str = "definitions on the target";
 
-fn findings_of(answers: &DryRunResult, schemas: &[TableSchema], tables: usize) -> Vec<Diagnostic> {
+fn findings_of(answers: &DryRunResult, schemas: &[TargetTable], tables: usize) -> Vec<Diagnostic> {
     let mut findings: Vec<Diagnostic> = answers
         .refused
         .iter()
@@ -135,12 +137,12 @@ fn dry_run_skipped(error: &Error, spec: &JobSpec, grants: &Grants) -> Diagnostic
 
 /// Returns the table as `create` receives it when the job starts; `None` if its definition was too long to send from the peer
 /// that checked the source.
-fn schema_of(table: &TableFacts) -> Option<TableSchema> {
-    Some(TableSchema {
+fn schema_of(table: &TableFacts) -> Option<TargetTable> {
+    Some(TargetTable::from(TableSchema {
         definition: table.definition.clone()?.into(),
         schema_collation: table.schema_collation.clone(),
         ..TableSchema::new(table.target.clone(), table.columns.clone(), 0)
-    })
+    }))
 }
 
 /// Returns the tables that already exist in the job's target schemas. Uses one query per schema, not per table.

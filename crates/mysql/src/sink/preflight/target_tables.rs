@@ -11,7 +11,7 @@ use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode, S
 use peer_replication::job::{ExistingTable, JobSpec, MysqlSink, Risk, StartPoint};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, TableSchema, compatibility};
+use peer_schema::table::{Column, SourceTable, TableSchema, compatibility};
 
 use crate::error::Error;
 use crate::flavor::Flavor;
@@ -102,7 +102,7 @@ async fn require_innodb(session: &mut Session, name: &TableName) -> Result<(), E
 async fn check_table(
     session: &mut Session,
     table: &TableFacts,
-    known: Option<TableSchema>,
+    known: Option<SourceTable>,
     existing: Option<ExistingTable>,
 ) -> Result<Diagnostic, Error> {
     let name = &table.target;
@@ -219,15 +219,15 @@ fn is_shared(own: &[JobTableInfo], begun: &BTreeSet<String>, writers: &[Overlapp
 }
 
 /// Returns the table with the plain columns that the job will choose, given the columns that the target already has.
-fn expected_table(wanted: &TableFacts, existing: &[Column], flavor: Flavor) -> TableSchema {
-    let mut table = wanted.on_target();
+fn expected_table(wanted: &TableFacts, existing: &[Column], flavor: Flavor) -> SourceTable {
+    let mut table = SourceTable::from(TableSchema::clone(&wanted.on_target()));
     table.choose_plain_columns(flavor.server());
     table.keep_generated(existing);
     table
 }
 
 /// Returns how the table differs from the source table.
-fn differences(wanted: &TableFacts, found: &TableSchema, flavor: Flavor) -> Vec<String> {
+fn differences(wanted: &TableFacts, found: &SourceTable, flavor: Flavor) -> Vec<String> {
     let table = expected_table(wanted, &found.columns, flavor);
     let columns = compatibility::stored_columns(&table.on_target().columns, flavor.server());
     let existing = compatibility::in_required_order(found.columns.clone(), &columns, wanted.kind);

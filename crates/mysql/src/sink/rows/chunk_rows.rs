@@ -15,7 +15,7 @@ use crate::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::sink::rows::load_data::{self, LOAD_BYTES, LoadResult};
 use crate::sink::rows::statement::{STATEMENT_ROWS_MAX, StatementLimits, TableSql};
 use crate::sink::rows::written_tables::WriteFormat;
-use crate::sink::target_tables::TargetTable;
+use crate::sink::target_tables::WritableTable;
 
 /// Maximum number of rows whose SQL statements are held in memory at once.
 const PIECE_ROWS: usize = 4 * STATEMENT_ROWS_MAX;
@@ -33,7 +33,7 @@ pub(crate) enum LoadOutcome {
 /// Writes the origin mark `mark`, then the chunk's rows. After an error, the open transaction may contain some of the rows.
 pub(crate) async fn write(
     session: &mut ApplySession,
-    table: &TargetTable,
+    table: &WritableTable,
     chunk: &Chunk,
     mark: Option<&str>,
 ) -> Result<LoadOutcome, GroupFailure> {
@@ -66,7 +66,7 @@ pub(crate) async fn write(
 /// the other chunks.
 pub(crate) async fn write_batch(
     session: &mut ApplySession,
-    tables: &HashMap<SchemaId, TargetTable>,
+    tables: &HashMap<SchemaId, WritableTable>,
     chunks: &[Chunk],
     mark: Option<&str>,
 ) -> Result<LoadOutcome, GroupFailure> {
@@ -117,7 +117,7 @@ async fn load(session: &mut ApplySession, table: &TableSql, chunk: &Chunk, state
     Ok(true)
 }
 
-async fn insert(session: &mut ApplySession, table: &TargetTable, chunk: &Chunk) -> Result<(), GroupFailure> {
+async fn insert(session: &mut ApplySession, table: &WritableTable, chunk: &Chunk) -> Result<(), GroupFailure> {
     let limits = StatementLimits {
         rows: STATEMENT_ROWS_MAX,
         ..session.limits()

@@ -1,6 +1,6 @@
 //! Compares the stored generated columns that the target has just computed with the source's values, in the same transaction.
 //!
-//! Only the columns that may differ are compared (`unreliable_columns`). After a mismatch, `row_writer` tries other time zones
+//! Only the columns that may differ are compared (`unreliable_columns`, `has_other_expression`). After a mismatch, `row_writer` tries other time zones
 //! (`generated_zone`). If none helps, the job stops, unless it accepts the risk. It also stops when a table without a key becomes too
 //! large to search for the rows that were just written.
 
@@ -11,10 +11,11 @@ use itertools::Itertools;
 use peer_replication::apply::{KEYLESS_ROWS_MAX, TableEffect};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::Risk;
-use peer_schema::definition::{ServerVersion, unreliable_columns};
+use peer_schema::definition::compare::has_other_expression;
+use peer_schema::definition::{ServerVersion, TableDefinition, unreliable_columns};
 use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::TargetTable;
 
 use crate::error::Error;
 use crate::sink::rows::statement::{CheckedStatement, DISJUNCTS_MAX, StatementLimits, TableSql};
@@ -58,12 +59,14 @@ pub(crate) struct GeneratedCheck {
 }
 
 impl GeneratedCheck {
-    /// Returns `None` if the table has no column to compare.
-    pub(crate) fn new(table: &TableSchema, target: ServerVersion) -> Option<Self> {
+    /// Returns `None` if the table has no column to compare. `found` is its real definition.
+    pub(crate) fn new(table: &TargetTable, found: Option<&TableDefinition>, target: ServerVersion) -> Option<Self> {
         let unreliable = unreliable_columns(&table.definition, target);
-        let columns: Vec<usize> = (table.columns.iter())
-            .positions(|own| unreliable.iter().any(|column| column.name == own.name))
-            .collect();
+        let may_differ = |name: &str| {
+            unreliable.iter().any(|column| column.name == name)
+                || found.is_some_and(|found| has_other_expression(&table.definition, found, name))
+        };
+        let columns: Vec<usize> = table.columns.iter().positions(|own| may_differ(&own.name)).collect();
         let is_in_key = table.key.iter().flat_map(|key| &key.columns).any(|at| columns.contains(at));
         (!columns.is_empty()).then(|| Self {
             columns,
@@ -80,16 +83,16 @@ impl GeneratedCheck {
         self.is_abandoned.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn mismatch(&self, table: &TableSchema) -> Error {
+    pub(crate) fn mismatch(&self, table: &TargetTable) -> Error {
         other_values(&table.name, self.names(table))
     }
 
     /// Returns the error for a failed `SIZE_CHECK`.
-    pub(crate) fn too_large(&self, table: &TableSchema) -> Error {
+    pub(crate) fn too_large(&self, table: &TargetTable) -> Error {
         refusal(&table.name, self.names(table), too_large_to_compare, NEEDS_KEY)
     }
 
-    fn names<'a>(&self, table: &'a TableSchema) -> impl Iterator<Item = &'a str> {
+    fn names<'a>(&self, table: &'a TargetTable) -> impl Iterator<Item = &'a str> {
         self.columns.iter().map(|at| table.columns[*at].name.as_str())
     }
 

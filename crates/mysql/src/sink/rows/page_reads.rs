@@ -9,7 +9,7 @@ use peer_schema::definition::{Index, IndexKind};
 use peer_schema::quote;
 use peer_schema::row::image::PartialRow;
 use peer_schema::row::{Change, Row};
-use peer_schema::table::TableSchema;
+use peer_schema::table::TargetTable;
 
 use crate::error::Error;
 use crate::sink::rows::literal;
@@ -115,7 +115,7 @@ fn rows_by_key(sql: &TableSql, rows: &[&Row]) -> Result<Option<String>, Error> {
 }
 
 /// Returns the columns of a B-tree index whose entries can be found from a row image.
-fn searchable_columns(table: &TableSchema, index: &Index) -> Option<Vec<usize>> {
+fn searchable_columns(table: &TargetTable, index: &Index) -> Option<Vec<usize>> {
     if !matches!(index.kind, IndexKind::Plain | IndexKind::Unique) || index.is_invisible || index.is_hash() {
         return None;
     }

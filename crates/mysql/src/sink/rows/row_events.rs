@@ -15,7 +15,7 @@ use peer_schema::definition::Index;
 use peer_schema::row::image::{JSON_CHANGES, PartialRow, bitmap};
 use peer_schema::row::{Change, Row, is_set};
 use peer_schema::sql::name::is_same_name;
-use peer_schema::table::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, TargetTable};
 
 use crate::error::Error;
 use crate::sink::rows::generated_zone::GeneratedZone;
@@ -522,7 +522,7 @@ impl<'a> EventPacker<'a> {
     }
 }
 
-fn table_map(table: &TableSchema, columns: &[Column]) -> Option<Vec<u8>> {
+fn table_map(table: &TargetTable, columns: &[Column]) -> Option<Vec<u8>> {
     let types = columns.iter().map(|column| binlog_type(&column.kind));
     let types: Vec<(u8, Vec<u8>)> = types.collect::<Option<_>>()?;
     let mut map = TABLE_ID.to_vec();
@@ -598,7 +598,7 @@ mod tests {
     const LIMITS: StatementLimits = StatementLimits { rows: 9, bytes: 1 << 20 };
 
     fn row_events() -> RowEvents {
-        let sql = Arc::new(TableSql::new(Arc::new(GroupTable::new(table_with_key()))));
+        let sql = Arc::new(TableSql::new(Arc::new(GroupTable::new(table_with_key().into()))));
         RowEvents::new(&sql).expect("integers go this way")
     }
 
@@ -679,7 +679,7 @@ mod tests {
 
     #[test]
     fn wider_table_accepts_no_events() {
-        let table = table_with_key();
+        let table = TargetTable::from(table_with_key());
         let mut found = table.columns.clone();
         found[1].kind = ColumnKind::Int {
             bytes: 8,

@@ -680,7 +680,7 @@ fn locking(count: CheckedStatement) -> CheckedStatement {
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::{row, table_with_key};
-    use peer_schema::table::{SchemaId, TableSchema};
+    use peer_schema::table::{SchemaId, TableSchema, TargetTable};
 
     use super::*;
 
@@ -699,7 +699,7 @@ mod tests {
         }
     }
 
-    fn statements(table: TableSchema) -> Vec<(String, u64)> {
+    fn statements(table: TargetTable) -> Vec<(String, u64)> {
         let sql = TableSql::new(Arc::new(GroupTable::new(table)));
         let statements = sql.effect(&effect(), LIMITS, RowCheck::Key).unwrap();
         statements
@@ -710,7 +710,7 @@ mod tests {
 
     #[test]
     fn update_assigns_temporal_key_explicitly() {
-        let mut table = table_with_key();
+        let mut table = TargetTable::from(table_with_key());
         table.columns[0].kind = ColumnKind::Timestamp { fsp: 0 };
         let sql = TableSql::new(Arc::new(GroupTable::new(table)));
         assert_eq!(sql.update.tail, " ON DUPLICATE KEY UPDATE `id`=VALUES(`id`),`v`=VALUES(`v`)");
@@ -718,7 +718,7 @@ mod tests {
 
     #[test]
     fn deletes_updates_and_inserts_stay_separate() {
-        let found = statements(table_with_key());
+        let found = statements(table_with_key().into());
         let update = |rows: &str| format!("INSERT INTO `s`.`t` (`id`,`v`) VALUES {rows} ON DUPLICATE KEY UPDATE `v`=VALUES(`v`)");
         let expected = [
             (
@@ -734,18 +734,17 @@ mod tests {
 
     #[test]
     fn updates_that_may_swap_unique_values_become_deletes_and_inserts() {
-        let found = statements(TableSchema {
-            map: None,
+        let found = statements(TargetTable::from(TableSchema {
             has_secondary_unique: true,
             ..table_with_key()
-        });
+        }));
         let kinds: Vec<_> = found.iter().map(|(sql, expected)| (&sql[..6], *expected)).collect();
         assert_eq!(kinds, [("DELETE", 2), ("DELETE", 2), ("INSERT", 2), ("INSERT", 2)]);
     }
 
     #[test]
     fn image_check_locks_rows_and_keeps_updates() {
-        let sql = TableSql::new(Arc::new(GroupTable::new(table_with_key())));
+        let sql = TableSql::new(Arc::new(GroupTable::new(table_with_key().into())));
         let found = sql.effect(&effect(), LIMITS, RowCheck::Image).unwrap();
         let row = |id: u8, v: u8| format!("((`id` = {id}) AND `id` <=> {id} AND `v` <=> {v})");
         let expected = format!(
@@ -760,7 +759,7 @@ mod tests {
 
     #[test]
     fn generated_column_is_never_written() {
-        let mut table = table_with_key();
+        let mut table = TargetTable::from(table_with_key());
         table.columns[1].is_generated = true;
         let sql = TableSql::new(Arc::new(GroupTable::new(table)));
         let found = sql.insert([row(1, 1)].iter(), LIMITS).unwrap();

@@ -4,7 +4,7 @@
 
 use peer_replication::apply::RowCheck;
 use peer_schema::quote;
-use peer_schema::table::{ColumnKind, TableSchema};
+use peer_schema::table::{ColumnKind, TargetTable};
 
 #[derive(Clone, Debug)]
 pub(crate) struct StatementTemplate {
@@ -35,12 +35,12 @@ pub(super) fn with_ignore(head: &str, is_ignored: bool) -> String {
 }
 
 /// Deletes rows by key.
-pub(super) fn delete_template(table: &TableSchema, name: &str, key_list: &str) -> StatementTemplate {
+pub(super) fn delete_template(table: &TargetTable, name: &str, key_list: &str) -> StatementTemplate {
     by_key(table, "delete", &format!("DELETE FROM {name} USING {name}"), key_list)
 }
 
 /// Counts rows by key; `TableSql::lock` completes the statement.
-pub(super) fn lock_template(table: &TableSchema, name: &str, key_list: &str, check: RowCheck) -> StatementTemplate {
+pub(super) fn lock_template(table: &TargetTable, name: &str, key_list: &str, check: RowCheck) -> StatementTemplate {
     let verb = format!("SELECT COUNT(*) INTO @peer_rows FROM {name}");
     let by_key = by_key(table, "lock", &verb, key_list);
     match check {
@@ -55,14 +55,14 @@ pub(super) fn lock_template(table: &TableSchema, name: &str, key_list: &str, che
     }
 }
 
-pub(super) fn on_index(table: &TableSchema, verb: &str) -> String {
+pub(super) fn on_index(table: &TargetTable, verb: &str) -> String {
     let index = table.key.as_ref().map_or(String::new(), |key| quote::identifier(&key.index));
     format!("{verb} FORCE INDEX ({index}) WHERE")
 }
 
 /// Selects rows by key, using the key's index. In a tuple comparison, an ENUM or SET never equals a number (tried on 9.7: no row
 /// found). Keys with such columns are therefore written as individual conditions, which costs twice as much per row.
-pub(super) fn by_key(table: &TableSchema, operation: &'static str, verb: &str, key_list: &str) -> StatementTemplate {
+pub(super) fn by_key(table: &TargetTable, operation: &'static str, verb: &str, key_list: &str) -> StatementTemplate {
     let key_columns = table.key.as_ref().map_or(&[][..], |key| &key.columns);
     let is_by_number = |at: &usize| matches!(table.columns[*at].kind, ColumnKind::Enum { .. } | ColumnKind::Set { .. });
     let from = on_index(table, verb);

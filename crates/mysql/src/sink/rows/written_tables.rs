@@ -16,7 +16,7 @@ use peer_schema::definition::TableDefinition;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::compatibility::{rounds_floats, stores_or_rejects};
-use peer_schema::table::{Column, TableSchema};
+use peer_schema::table::{Column, TargetTable};
 
 use crate::error::{Error, StartOver};
 use crate::schema::inspect::{self, TABLES_PER_BATCH};
@@ -197,7 +197,7 @@ async fn definition_hashes(session: &mut Session, names: &[&TableName]) -> Resul
     hashes.ok_or_else(|| session.unexpected("no definition of a written table", "a result of SHOW CREATE TABLE"))
 }
 
-fn check_definition(table: &TableSchema, actual: &TableDefinition, format: WriteFormat) -> Result<(), Error> {
+fn check_definition(table: &TargetTable, actual: &TableDefinition, format: WriteFormat) -> Result<(), Error> {
     if format == WriteFormat::RowEvents && !have_same_layout(&Column::all(actual), &table.columns) {
         return Err(Error::StartOver(StartOver::ColumnsAltered(table.name.clone())));
     }

@@ -6,7 +6,7 @@
 use peer_schema::definition::{ServerVersion, is_doubtful_check};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use tracing::warn;
 
 use crate::error::Error;
@@ -18,7 +18,7 @@ const CHECK_VIOLATED: u16 = 3819;
 
 /// Returns the table and the name of the CHECK constraint named in `error`. Returns `None` if the error has another cause, or if the
 /// source must have evaluated the constraint in the same way.
-pub(crate) fn doubtful_check(error: &Error, tables: &[TableSchema]) -> Option<(TableName, String)> {
+pub(crate) fn doubtful_check(error: &Error, tables: &[SourceTable]) -> Option<(TableName, String)> {
     let (table, message) = match error {
         Error::InTransaction { error, .. } => return doubtful_check(error, tables),
         Error::Server {
@@ -32,7 +32,7 @@ pub(crate) fn doubtful_check(error: &Error, tables: &[TableSchema]) -> Option<(T
     let name = server_message::constraint(message.reveal())?;
     let mut candidates = tables
         .iter()
-        .map(TableSchema::on_target)
+        .map(SourceTable::on_target)
         .filter(|found| table.is_none_or(|table| *table == found.name));
     // Only MySQL 8.0.16 and later raise this error.
     let server = ServerVersion::default();

@@ -12,7 +12,7 @@ use peer_replication::job::{JobSpec, Risk};
 use peer_replication::objects::AccountName;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{TableSchema, TargetRole};
+use peer_schema::table::{SourceTable, TargetRole};
 
 use crate::error::Error;
 use crate::preflight::source_tables::list;
@@ -51,7 +51,7 @@ pub(crate) async fn check(
 }
 
 /// Repeats `check` before a job creates its first tables.
-pub(crate) async fn require_none(owner: &mut Owner, spec: &JobSpec, tables: &[TableSchema]) -> Result<(), Error> {
+pub(crate) async fn require_none(owner: &mut Owner, spec: &JobSpec, tables: &[SourceTable]) -> Result<(), Error> {
     let names: Vec<TableName> = tables.iter().map(|table| table.target_name().clone()).collect();
     let session = &mut *owner.control().await?;
     let grants = Grants::read(session).await?;
@@ -63,11 +63,11 @@ pub(crate) async fn require_none(owner: &mut Owner, spec: &JobSpec, tables: &[Ta
 }
 
 /// Stops a job that has started if an event can run beside it. The event may already have changed rows.
-pub(crate) async fn require_none_running(owner: &mut Owner, spec: &JobSpec, tables: &[TableSchema]) -> Result<(), Error> {
+pub(crate) async fn require_none_running(owner: &mut Owner, spec: &JobSpec, tables: &[SourceTable]) -> Result<(), Error> {
     if spec.target_role() == TargetRole::Active || spec.accepts(Risk::TargetEvents) {
         return Ok(());
     }
-    let events = enabled(&mut *owner.control().await?, tables.iter().map(TableSchema::target_name)).await?;
+    let events = enabled(&mut *owner.control().await?, tables.iter().map(SourceTable::target_name)).await?;
     let Some(events) = events.filter(|events| events.can_run) else {
         return Ok(());
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use mysql_async::prelude::Queryable;
 use peer_replication::ids::JobId;
-use peer_replication::planner::{Event, Halt, Notice, Question, RowSearch, TargetFacts, TargetSettings, plan};
+use peer_replication::planner::{Halt, Notice, PlannerEvent, Question, RowProbe, TargetFacts, TargetSettings, plan};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
@@ -60,7 +60,7 @@ pub(crate) async fn read(
 }
 
 /// Returns the outcome of an event that has no steps.
-pub(crate) async fn consult<E: Event + Sync>(
+pub(crate) async fn consult<E: PlannerEvent + Sync>(
     session: &mut Session,
     meta: &Meta,
     settings: &TargetSettings,
@@ -80,7 +80,7 @@ where
 }
 
 /// To find uncommitted rows, it reads the table twice instead of locking rows.
-async fn find_rows(session: &mut Session, table: &TableName, search: &RowSearch) -> Result<bool, Error> {
+async fn find_rows(session: &mut Session, table: &TableName, search: &RowProbe) -> Result<bool, Error> {
     let condition = search.rows.sql();
     let has_committed_rows = has_rows_where(session, table, &condition).await?;
     if has_committed_rows || !search.includes_uncommitted {

@@ -10,7 +10,7 @@ use peer_replication::ids::{Incarnation, JobId, JobName};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::hex256;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::error::Error;
 use crate::meta::meta_schema::{NO_SUCH_COLUMN, TARGET_KEY, TARGET_NAME};
@@ -27,7 +27,7 @@ pub(crate) async fn writers_of(
     meta: &Meta,
     job: &JobId,
     targets: &[TableName],
-) -> Result<HashMap<TableName, Vec<(JobId, TableSchema)>>, Error> {
+) -> Result<HashMap<TableName, Vec<(JobId, SourceTable)>>, Error> {
     let mut writers: HashMap<TableName, Vec<_>> = HashMap::new();
     let names: Vec<String> = targets.iter().map(|target| target.folded().to_string()).unique().collect();
     for names in names.chunks(TABLES_PER_QUERY) {
@@ -47,7 +47,7 @@ pub(crate) async fn writers_of(
         };
         for (job, incarnation, text) in rows {
             // Ignore a definition that was written by another version of `peer` and cannot be parsed.
-            if let Ok(table) = serde_json::from_str::<TableSchema>(&text) {
+            if let Ok(table) = serde_json::from_str::<SourceTable>(&text) {
                 let job = JobId::new(JobName(job), Incarnation(incarnation));
                 writers.entry(table.target_name().folded()).or_default().push((job, table));
             }

@@ -15,7 +15,7 @@ use crate::sink::committer::CommitFrame;
 use crate::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::sink::rows::chunk_rows::{self, LoadOutcome};
 use crate::sink::rows::statement::CheckedStatement;
-use crate::sink::target_tables::{GROUP_ROWS_MIN, TargetTable, TargetTables, group_statements};
+use crate::sink::target_tables::{GROUP_ROWS_MIN, TargetTables, WritableTable, group_statements};
 use crate::sink::writer::read_ahead::ReadAhead;
 
 #[derive(Debug)]
@@ -53,7 +53,7 @@ pub(super) enum TransactionOutcome {
     Lost(Error),
 }
 
-pub(super) fn tables_of(work: &Work, tables: &TargetTables) -> Result<HashMap<SchemaId, TargetTable>, Error> {
+pub(super) fn tables_of(work: &Work, tables: &TargetTables) -> Result<HashMap<SchemaId, WritableTable>, Error> {
     let entry = |id| Ok((id, tables.get(id)?.clone()));
     match work {
         Work::Group(group) => group.tables.iter().map(|effect| entry(effect.table)).collect(),
@@ -62,7 +62,7 @@ pub(super) fn tables_of(work: &Work, tables: &TargetTables) -> Result<HashMap<Sc
 }
 
 pub(super) struct QueuedTransaction {
-    pub tables: HashMap<SchemaId, TargetTable>,
+    pub tables: HashMap<SchemaId, WritableTable>,
     /// Empty for a chunk.
     pub schedule: Schedule,
     pub check: RowCheck,

@@ -24,7 +24,7 @@ use crate::error::Error;
 use crate::session::Session;
 use crate::session::session_settings::SessionPurpose;
 use crate::sink::rows::page_reads;
-use crate::sink::target_tables::TargetTable;
+use crate::sink::target_tables::WritableTable;
 
 /// `ER_KEY_DOES_NOT_EXITS`. The target may lack an index of the source.
 const NO_SUCH_INDEX: u16 = 1176;
@@ -103,7 +103,7 @@ impl ReadAhead {
     }
 
     /// Appends effects for which `can_slice` holds.
-    pub(super) fn extend(&mut self, effects: Vec<TableEffect>, tables: &HashMap<SchemaId, TargetTable>) -> Result<(), Error> {
+    pub(super) fn extend(&mut self, effects: Vec<TableEffect>, tables: &HashMap<SchemaId, WritableTable>) -> Result<(), Error> {
         for effect in effects {
             let sql = &tables[&effect.table].sql;
             let slices = read_ahead::slices(effect, sql.table());
@@ -113,7 +113,7 @@ impl ReadAhead {
     }
 
     /// Returns the next slice to write, once its pages have been read. Later slices are read meanwhile.
-    pub(super) async fn next(&mut self, tables: &HashMap<SchemaId, TargetTable>) -> Result<Option<TableEffect>, Error> {
+    pub(super) async fn next(&mut self, tables: &HashMap<SchemaId, WritableTable>) -> Result<Option<TableEffect>, Error> {
         while self.reading.len() < self.connections
             && let Some(slice) = self.unread.pop_front()
         {
@@ -138,7 +138,11 @@ impl ReadAhead {
 }
 
 /// Looks up a sample of the effect's rows twice. Returns `None` if they cannot be looked up.
-pub(super) async fn probe(session: &mut Session, table: &TargetTable, effect: &TableEffect) -> Result<Option<DiskProbe>, Error> {
+pub(super) async fn probe(
+    session: &mut Session,
+    table: &WritableTable,
+    effect: &TableEffect,
+) -> Result<Option<DiskProbe>, Error> {
     let queries = page_reads::queries(&table.sql, &read_ahead::sample(effect))?;
     if queries.is_empty() {
         return Ok(None);

@@ -774,7 +774,7 @@ mod tests {
     use peer_replication::stream::DdlStep;
     use peer_schema::fixtures::table_of;
     use peer_schema::row::{Change, Row};
-    use peer_schema::table::{ColumnKind, SchemaId};
+    use peer_schema::table::{ColumnKind, SchemaId, SourceTable};
 
     use super::*;
     use crate::source::binlog::dump_feed::FeedItem;
@@ -830,13 +830,13 @@ mod tests {
     }
 
     fn decoder() -> Decoder {
-        let table = table_of(
+        let table = SourceTable::from(table_of(
             vec![ColumnKind::Int {
                 bytes: 1,
                 unsigned: false,
             }],
             1,
-        );
+        ));
         Decoder::new(Scope::new(vec![(SchemaId(0), table)]))
     }
 

@@ -2,7 +2,7 @@
 
 use peer_replication::stream::ReaderEvent;
 use peer_schema::row::Row;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 
 use crate::source::binlog::dump_feed::FeedItem;
 use crate::source::binlog::event::Event;
@@ -11,7 +11,7 @@ use crate::source::binlog::scope::Scope;
 
 /// Decodes a stream of events and returns all row images for `table`. Stops at the first event that is refused. Each event in
 /// `stream` consists of a type (1 byte), a length (2 bytes, little-endian) and a body.
-pub fn changes_in(table: &TableSchema, stream: &[u8]) -> Vec<Row> {
+pub fn changes_in(table: &SourceTable, stream: &[u8]) -> Vec<Row> {
     let mut decoder = Decoder::new(Scope::new(vec![(SchemaId(0), table.clone())]));
     let mut rows = Vec::new();
     let mut rest = stream;

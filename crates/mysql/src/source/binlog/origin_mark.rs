@@ -10,7 +10,7 @@ use peer_replication::stream::{Origin, TransactionSet};
 use peer_schema::quote;
 use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, ColumnKind, SchemaId, TableSchema};
+use peer_schema::table::{Column, ColumnKind, SchemaId, SourceTable, TableSchema};
 use peer_upgrade::meta_schema::FORMER_PROGRESS_COLUMNS;
 
 use crate::error::Error;
@@ -53,7 +53,11 @@ fn progress_table(column_count: usize) -> Arc<ScopeTable> {
         .into_iter()
         .take(column_count)
         .map(|(name, kind)| Column::new(name, kind));
-    let schema = TableSchema::new(TableName::new("peer_meta", "progress"), columns.collect(), 2);
+    let schema = SourceTable::from(TableSchema::new(
+        TableName::new("peer_meta", "progress"),
+        columns.collect(),
+        2,
+    ));
     Arc::new(ScopeTable::new(PROGRESS, schema, Default::default()))
 }
 

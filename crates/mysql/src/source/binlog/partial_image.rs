@@ -200,7 +200,7 @@ mod tests {
 
     use peer_schema::fixtures::table_of;
     use peer_schema::row::Row;
-    use peer_schema::table::{ColumnKind, SchemaId, TableMap};
+    use peer_schema::table::{ColumnKind, SchemaId, SourceTable, TableMap};
 
     use super::*;
     use crate::source::binlog::rows_event;
@@ -208,7 +208,7 @@ mod tests {
     /// `c0 TINYINT KEY, c1 TINYINT, c2 JSON, c3 JSON`, all but the first with a default.
     fn table(key: usize) -> ScopeTable {
         let int = || ColumnKind::TINYINT_UNSIGNED;
-        let mut table = table_of(vec![int(), int(), ColumnKind::Json, ColumnKind::Json], key);
+        let mut table = SourceTable::from(table_of(vec![int(), int(), ColumnKind::Json, ColumnKind::Json], key));
         table.columns[0].is_nullable = false;
         table.defaults = Some(BTreeMap::from([(1, "07".into())]));
         ScopeTable::new(SchemaId(5), table, Default::default())

@@ -136,13 +136,16 @@ impl Rows<'_> {
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::{ColumnKind, SchemaId};
+    use peer_schema::table::{ColumnKind, SchemaId, SourceTable};
     use proptest::prelude::*;
 
     use super::*;
 
     fn table() -> ScopeTable {
-        let table = table_of(vec![ColumnKind::TINYINT_UNSIGNED, ColumnKind::VarChar { bytes_max: 9 }], 1);
+        let table = SourceTable::from(table_of(
+            vec![ColumnKind::TINYINT_UNSIGNED, ColumnKind::VarChar { bytes_max: 9 }],
+            1,
+        ));
         ScopeTable::new(SchemaId(5), table, Default::default())
     }
 

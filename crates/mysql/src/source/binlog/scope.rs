@@ -22,7 +22,7 @@ use peer_schema::row::cascade::referenced;
 use peer_schema::sql::name::TableName;
 use peer_schema::sql::token::ParseMode;
 use peer_schema::table::reshape::name_after;
-use peer_schema::table::{Cascade, Column, ColumnKind, SchemaId, TableSchema, is_computable};
+use peer_schema::table::{Cascade, Column, ColumnKind, SchemaId, SourceTable, is_computable};
 
 use crate::flavor::Flavor;
 use crate::schema::cascades;
@@ -69,7 +69,7 @@ pub(crate) enum LoggedNames {
 #[derive(Debug)]
 pub(crate) struct ScopeTable {
     pub id: SchemaId,
-    pub schema: TableSchema,
+    pub schema: SourceTable,
     pub layout: RowLayout,
     /// What each column becomes when an INSERT leaves it out.
     pub left_out: Vec<OmittedValue>,
@@ -93,7 +93,7 @@ pub(crate) enum OmittedValue {
 }
 
 impl ScopeTable {
-    pub(crate) fn new(id: SchemaId, schema: TableSchema, since: TransactionSet) -> Self {
+    pub(crate) fn new(id: SchemaId, schema: SourceTable, since: TransactionSet) -> Self {
         let layout = RowLayout::new(&schema);
         let left_out = |(at, column): (usize, &Column)| match schema.defaults.as_ref().map(|defaults| defaults.get(&at)) {
             Some(Some(hex)) => HEXLOWER_PERMISSIVE
@@ -157,13 +157,13 @@ pub(crate) enum StatementEffect {
 }
 
 impl Scope {
-    pub fn new(tables: Vec<(SchemaId, TableSchema)>) -> Self {
+    pub fn new(tables: Vec<(SchemaId, SourceTable)>) -> Self {
         Self::of(tables, &[], None)
     }
 
     /// Builds the scope from these tables and the job's table selection `wanted`. `copy` identifies the tables whose definitions
     /// were read after the job began.
-    pub(crate) fn of(tables: Vec<(SchemaId, TableSchema)>, copy: &[CopyRow], wanted: Option<TableSelector>) -> Self {
+    pub(crate) fn of(tables: Vec<(SchemaId, SourceTable)>, copy: &[CopyRow], wanted: Option<TableSelector>) -> Self {
         Self::default().next(
             tables.iter().map(|(id, schema)| (*id, schema)),
             copy,
@@ -175,12 +175,12 @@ impl Scope {
     /// Returns the scope after a schema change. The new scope shares the unchanged tables with `self`.
     pub(crate) fn next<'a>(
         &self,
-        tables: impl Iterator<Item = (SchemaId, &'a TableSchema)> + Clone,
+        tables: impl Iterator<Item = (SchemaId, &'a SourceTable)> + Clone,
         copy: &[CopyRow],
         wanted: Option<TableSelector>,
         catalog: Catalog,
     ) -> Self {
-        let mut children: HashMap<&TableName, Vec<&TableSchema>> = HashMap::new();
+        let mut children: HashMap<&TableName, Vec<&SourceTable>> = HashMap::new();
         for (_, child) in tables.clone() {
             for cascade in &child.cascades {
                 children.entry(&cascade.parent).or_default().push(child);
@@ -192,7 +192,7 @@ impl Scope {
         for (id, schema) in tables {
             let name = schema.name.clone();
             let since = since.get(&name).copied().cloned().unwrap_or_default();
-            let referenced = referenced(schema, children.get(&name).into_iter().flatten().copied());
+            let referenced = referenced(schema, children.get(&name).into_iter().flatten().map(|child| &*child.schema));
             let is_same = |old: &&Arc<ScopeTable>| {
                 old.id == id && old.since == since && old.referenced == referenced && old.schema == *schema
             };
@@ -330,7 +330,7 @@ impl Scope {
         if self.has_unlogged_cascades && (parent.is_some() || self.catalog.is_vanished(table)) {
             return Vec::new();
         }
-        let is_lost = |child: &TableSchema, key: &ForeignKey| match parent {
+        let is_lost = |child: &SourceTable, key: &ForeignKey| match parent {
             Some(parent) => {
                 let is_repeated = |cascade: &Cascade| {
                     cascade.constraint == key.name
@@ -609,7 +609,7 @@ mod tests {
 
     /// Returns a scope in which `s.t` exists and was inspected after transaction 5, and `s.m` is selected but does not exist.
     fn scope() -> Scope {
-        let table = table_of(vec![ColumnKind::Year], 1);
+        let table = SourceTable::from(table_of(vec![ColumnKind::Year], 1));
         let row = CopyRow {
             since: TransactionSet::parse("11111111-1111-1111-1111-111111111111:1-5").unwrap(),
             ..CopyRow::started(name("t"), None)

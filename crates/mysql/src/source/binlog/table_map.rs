@@ -466,7 +466,7 @@ mod tests {
     use super::*;
 
     fn scope(kinds: Vec<ColumnKind>) -> Scope {
-        Scope::new(vec![(SchemaId(3), table_of(kinds, 1))])
+        Scope::new(vec![(SchemaId(3), table_of(kinds, 1).into())])
     }
 
     fn map(table: &str, types: &[u8], metadata: &[u8], optional: &[u8]) -> Vec<u8> {

@@ -19,7 +19,7 @@ use peer_schema::quote;
 use peer_schema::row::auto_increment::counter_column;
 use peer_schema::row::{Key, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{ColumnKind, ColumnRole, RowKey, TableSchema};
+use peer_schema::table::{ColumnKind, ColumnRole, ReadTable, RowKey, SourceTable, TableSchema};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
@@ -155,7 +155,7 @@ impl ChunkReader {
     ///
     /// # Errors
     /// The query failed, or the key does not match the table's definition.
-    pub async fn bound(&mut self, table: &TableSchema, low: Option<&Key>, rows: u64) -> Result<Option<Key>, Error> {
+    pub async fn bound(&mut self, table: &dyn ReadTable, low: Option<&Key>, rows: u64) -> Result<Option<Key>, Error> {
         self.bound_before(table, low, None, rows).await
     }
 
@@ -165,7 +165,7 @@ impl ChunkReader {
     /// Same as `bound`.
     pub(crate) async fn bound_before(
         &mut self,
-        table: &TableSchema,
+        table: &dyn ReadTable,
         low: Option<&Key>,
         high: Option<&Key>,
         rows: u64,
@@ -286,7 +286,7 @@ impl ChunkReader {
     ///
     /// # Errors
     /// The connection failed, or the rows do not match the table. A changed definition is not an error; it returns `Discarded`.
-    pub async fn read(&mut self, table: &TableSchema, range: &KeyRange, bytes_max: u64) -> Result<ReadOutcome, Error> {
+    pub async fn read(&mut self, table: &SourceTable, range: &KeyRange, bytes_max: u64) -> Result<ReadOutcome, Error> {
         await_logged_inserts(&mut self.session, table).await?;
         let began = Instant::now();
         let rows = match self.select_range(table, range, bytes_max).await? {
@@ -307,7 +307,7 @@ impl ChunkReader {
     ///
     /// # Errors
     /// The connection failed or the rows do not match the table's definition.
-    pub async fn select_range(&mut self, table: &TableSchema, range: &KeyRange, bytes_max: u64) -> Result<Selected, Error> {
+    pub async fn select_range(&mut self, table: &dyn ReadTable, range: &KeyRange, bytes_max: u64) -> Result<Selected, Error> {
         let rest = rows_in_range(table, range, &filter_sql(table)?)?;
         let flavor = self.session.flavor();
         let with_all_types = canonical::select_rows(table, flavor, &rest);
@@ -574,8 +574,8 @@ pub(crate) fn force_index(table: &TableSchema, key: &RowKey) -> String {
 
 /// Returns the SQL condition that selects the replicated rows. The stream uses the same filter, so the copy and the stream select
 /// the same rows.
-pub(crate) fn filter_sql(table: &TableSchema) -> Result<String, Error> {
-    let Some(filter) = table.map.as_ref().and_then(|map| map.filter.as_ref()) else {
+pub(crate) fn filter_sql(table: &dyn ReadTable) -> Result<String, Error> {
+    let Some(filter) = table.row_filter() else {
         return Ok("TRUE".into());
     };
     let filter = RowFilter::new(filter, table).map_err(|reason| Error::bad_row(&table.name, reason))?;

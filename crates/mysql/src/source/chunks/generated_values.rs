@@ -11,7 +11,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};
 use peer_schema::quote::identifier;
 use peer_schema::row::{Row, RowLayout};
-use peer_schema::table::{ColumnKind, TableSchema, add_inputs};
+use peer_schema::table::{ColumnKind, SourceTable, add_inputs};
 
 use crate::error::Error;
 use crate::schema::canonical::encode_value;
@@ -27,7 +27,7 @@ const STATEMENT_BYTES: usize = 256 << 10;
 /// A row does not match the table's definition, or the query failed.
 pub(crate) async fn fill(
     oracle: &mut FilterOracle,
-    table: &TableSchema,
+    table: &SourceTable,
     wanted: &[usize],
     rows: Vec<&mut Row>,
 ) -> Result<(), Error> {

@@ -11,7 +11,7 @@ use peer_replication::copy::{ScanPiece, ScanView, TARGET_BYTES};
 use peer_replication::stream::Position;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use tokio::sync::mpsc;
 use tracing::warn;
 
@@ -38,7 +38,7 @@ pub struct ScanRequest {
     pub source: Database,
     /// The server whose binary log is streamed.
     pub source_uuid: String,
-    pub table: TableSchema,
+    pub table: SourceTable,
     pub range: KeyRange,
     /// The transactions that the rows must include.
     pub after: Position,

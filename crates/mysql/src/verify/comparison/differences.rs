@@ -133,7 +133,7 @@ impl TableComparison<'_> {
         } else {
             self.differing_counts(differences).await?
         };
-        let sql = RepairSql::new(self.table.on_target().into_owned(), self.target.digester().flavor());
+        let sql = RepairSql::new(self.table.on_target(), self.target.digester().flavor());
         let is_exported = self.args.export.is_some();
         let outcome = |row: Result<DifferingRow, SkipReason>| match row {
             Ok(row) => describe_row(&sql, &row, repair, is_exported).map(Some),

@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::verify::compared_table::ComparedTable;
 use futures_util::future::{self, FutureExt};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use itertools::Itertools;
@@ -29,10 +30,11 @@ use peer_replication::verify::{
     DifferenceKind, ExtraRows, KEYS_MAX, ListedDifference, ROWS_MAX, RangeDigest, Repair, RowDifference, RowDigest, RowsDigest,
     RowsRequest, RowsResponse, Suspects, TableResult, VerifyReport, outline,
 };
+use peer_replication::verify::{DigestOptions, DigestedTable};
 use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::hash64;
-use peer_schema::table::TableSchema;
+use peer_schema::table::{OwnedPart, SourceTable};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
@@ -98,7 +100,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// Sends a request about one table to the peer that reads the source.
 pub type QuerySource =
-    Arc<dyn Fn(Arc<TableSchema>, RowsRequest) -> BoxFuture<'static, Result<RowsResponse, FlowError>> + Send + Sync>;
+    Arc<dyn Fn(DigestedTable, RowsRequest) -> BoxFuture<'static, Result<RowsResponse, FlowError>> + Send + Sync>;
 
 /// Returns a channel with the transactions of the source that are applied; `None` if the job does not run on this peer.
 pub type GetApplied = Arc<dyn Fn() -> Option<watch::Receiver<Applied>> + Send + Sync>;
@@ -113,7 +115,7 @@ pub type AwaitCopy = Arc<dyn Fn(TableName) -> BoxFuture<'static, ()> + Send + Sy
 #[derive(Clone)]
 pub struct VerifyArgs {
     /// The tables, in report order. Tables that the report marks as done or excluded are skipped.
-    pub tables: Vec<Arc<TableSchema>>,
+    pub tables: Vec<Arc<SourceTable>>,
     pub target: Database,
     pub digesters: DigesterPool,
     pub query_source: QuerySource,
@@ -129,19 +131,23 @@ pub struct VerifyArgs {
     pub export: Option<ExportWriter>,
 }
 
+impl VerifyArgs {
+    fn digest_options(&self) -> DigestOptions {
+        DigestOptions {
+            uses_checksums: self.report.borrow().order.copy_run.is_some(),
+            ..DigestOptions::default()
+        }
+    }
+}
+
 /// Compares all tables, and records the results in the report.
 ///
 /// # Errors
 /// A database or the source's peer does not respond, or the job has ended. The report shows how far the comparison got.
-pub fn run(mut args: VerifyArgs) -> BoxFuture<'static, Result<(), FlowError>> {
+pub fn run(args: VerifyArgs) -> BoxFuture<'static, Result<(), FlowError>> {
     Box::pin(async move {
         let is_of_copy = args.report.borrow().order.copy_run.is_some();
         let at_once = if is_of_copy { CONCURRENT_TABLES } else { 1 };
-        if is_of_copy {
-            for table in &mut args.tables {
-                Arc::make_mut(table).state.uses_checksums = true;
-            }
-        }
         let batches = args.small_tables.chunks(TABLES_PER_SUMMARY).map(<[usize]>::to_vec);
         let others = (0..args.tables.len()).filter(|at| args.small_tables.binary_search(at).is_err());
         // Keep the order in which the tables are copied.
@@ -170,9 +176,15 @@ async fn compare_batch(args: &VerifyArgs, batch: Vec<usize>) -> Result<(), FlowE
 /// Compares the tables with one request to each side, and marks those as done that have equal definitions and digests. An error is
 /// ignored here, because `compare_table` then compares the remaining tables and reports it.
 async fn confirm_equal(args: &VerifyArgs, batch: &[usize]) {
-    let tables: Vec<TableSchema> = batch.iter().map(|at| TableSchema::clone(&args.tables[*at])).collect();
-    let on_target: Vec<TableSchema> = tables.iter().map(|table| table.on_target().into_owned()).collect();
-    let source = (args.query_source)(args.tables[batch[0]].clone(), RowsRequest::Summaries(tables));
+    let tables: Vec<SourceTable> = batch.iter().map(|at| SourceTable::clone(&args.tables[*at])).collect();
+    let whole = |table: &SourceTable| {
+        ComparedTable::Target(OwnedPart {
+            table: table.on_target(),
+            filter: None,
+        })
+    };
+    let on_target: Vec<ComparedTable> = tables.iter().map(whole).collect();
+    let source = (args.query_source)(args.tables[batch[0]].clone().into(), RowsRequest::Summaries(tables));
     let target = async {
         if let Some(await_copy) = &args.await_copy {
             future::join_all(batch.iter().map(|at| await_copy(args.tables[*at].name.clone()))).await;
@@ -243,7 +255,7 @@ async fn compare_table(args: &VerifyArgs, at: usize) -> Result<(), FlowError> {
 }
 
 /// Waits for the table's copy, and returns the source's first ranges, which are digested meanwhile.
-async fn digest_source_during_copy(args: &VerifyArgs, table: &Arc<TableSchema>) -> Vec<RowsResponse> {
+async fn digest_source_during_copy(args: &VerifyArgs, table: &Arc<SourceTable>) -> Vec<RowsResponse> {
     let mut answers = Vec::new();
     let Some(await_copy) = &args.await_copy else { return answers };
     let mut copied = await_copy(table.name.clone());
@@ -262,7 +274,11 @@ async fn digest_source_during_copy(args: &VerifyArgs, table: &Arc<TableSchema>) 
             first: 0,
         };
         // After an error, the comparison repeats the request.
-        if let Ok(answer) = (args.query_source)(table.clone(), question).await {
+        let digested = DigestedTable {
+            table: table.clone(),
+            options: args.digest_options(),
+        };
+        if let Ok(answer) = (args.query_source)(digested, question).await {
             next = answer.ranges.last().and_then(|range| range.high.clone()).map(Some);
             answers.push(answer);
         }
@@ -297,7 +313,8 @@ struct OpenRange {
 pub(super) struct TableComparison<'a> {
     pub(super) args: &'a VerifyArgs,
     pub(super) at: usize,
-    pub(super) table: Arc<TableSchema>,
+    pub(super) table: Arc<SourceTable>,
+    options: DigestOptions,
     pub(super) target: PooledDigester,
     extra_rows: ExtraRows,
     started: Instant,
@@ -323,8 +340,13 @@ impl<'a> TableComparison<'a> {
     async fn open(args: &'a VerifyArgs, at: usize) -> Result<Self, FlowError> {
         let table = args.tables[at].clone();
         let extra_rows = args.report.borrow().tables[at].extra_rows;
+        let options = args.digest_options();
         let mut comparison = Self {
-            target: args.digesters.acquire(&args.target, &owned_part(&table, extra_rows)).await?,
+            target: args
+                .digesters
+                .acquire(&args.target, owned_part(&table, extra_rows), options)
+                .await?,
+            options,
             extra_rows,
             args,
             at,
@@ -430,7 +452,7 @@ impl<'a> TableComparison<'a> {
         {
             let table = owned_part(&self.table, self.extra_rows);
             for _ in 1..wanted {
-                borrowed.push(args.digesters.acquire(&args.target, &table).await?);
+                borrowed.push(args.digesters.acquire(&args.target, table.clone(), self.options).await?);
             }
         }
         let shares = expected.chunks(expected.len().div_ceil(borrowed.len() + 1).max(1));
@@ -513,11 +535,15 @@ impl<'a> TableComparison<'a> {
                 .unwrap_or_default();
             let source = source.outline.unwrap_or_default();
             if source.server.omits_zero_fractions() != target.server.omits_zero_fractions()
-                && !self.table.state.ignores_zero_fractions
+                && !self.options.ignores_zero_fractions
             {
-                Arc::make_mut(&mut self.table).state.ignores_zero_fractions = true;
+                self.options.ignores_zero_fractions = true;
                 let on_target = owned_part(&self.table, self.extra_rows);
-                self.target = self.args.digesters.acquire(&self.args.target, &on_target).await?;
+                self.target = self
+                    .args
+                    .digesters
+                    .acquire(&self.args.target, on_target, self.options)
+                    .await?;
             }
             let mut found = outline::compare(&self.table, &source, &target);
             let unapplied = outline::unapplied_changes(&self.table, &source);
@@ -764,7 +790,10 @@ impl<'a> TableComparison<'a> {
     /// Starts a request to the source's peer in the background, and retries it after transient errors.
     fn prefetch(&self, question: RowsRequest) -> BoxFuture<'static, Result<RowsResponse, FlowError>> {
         let ask = self.args.query_source.clone();
-        let table = self.table.clone();
+        let table = DigestedTable {
+            table: self.table.clone(),
+            options: self.options,
+        };
         // The task is aborted when the returned future is dropped.
         let asking = AbortOnDropHandle::new(tokio::spawn(async move {
             let mut tries = 0;
@@ -809,9 +838,9 @@ async fn find_differing(target: &mut PooledDigester, expected: &[(KeyRange, Rows
 }
 
 /// Returns the target table, with the job's filter if it shares the table with others.
-fn owned_part(table: &TableSchema, extra_rows: ExtraRows) -> TableSchema {
+fn owned_part(table: &SourceTable, extra_rows: ExtraRows) -> ComparedTable {
     let filter = table.map.as_ref().and_then(|map| map.filter.as_deref());
-    table.owned_part(filter.filter(|_| extra_rows == ExtraRows::InFilter))
+    ComparedTable::Target(table.owned_part(filter.filter(|_| extra_rows == ExtraRows::InFilter)))
 }
 
 /// Returns the union of the source's executed sets in these answers.

@@ -15,7 +15,7 @@ mod start;
 use std::collections::BTreeMap;
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{RowHistory, RowProvenance, TableSchema, TargetRole};
+use peer_schema::table::{RowHistory, RowProvenance, SourceTable, TargetRole};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -23,7 +23,7 @@ use smart_default::SmartDefault;
 pub use self::placement::{AFFINITY_OPERATORS, Affinity, ChosenPeer, Constraint, OPERATORS, Preferences, Spread, SpreadTarget};
 use self::scope_keys::ScopeKeys;
 pub use self::servers::{SERVERS_MAX, source_endpoint, target_servers};
-use self::servers::{SinkTable, SourceTable, all_servers};
+use self::servers::{SinkSection, SourceSection, all_servers};
 pub use self::start::StartPoint;
 use crate::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::ddl::policy::{DdlAction, DdlPolicy};
@@ -69,7 +69,7 @@ pub struct JobSpec {
     #[serde(flatten)]
     pub preferences: Preferences,
     /// The server that the job reads.
-    #[serde(with = "Via::<SourceTable>")]
+    #[serde(with = "Via::<SourceSection>")]
     pub source: SourceSpec,
     /// Tables that the job lists by exact name and replicates unchanged. Empty if `selection` has rules, or if the job replicates
     /// all tables.
@@ -80,7 +80,7 @@ pub struct JobSpec {
     #[serde(flatten, with = "Via::<ScopeKeys>")]
     pub selection: Selection,
     /// The server or Kafka cluster that the job writes to.
-    #[serde(with = "Via::<SinkTable>")]
+    #[serde(with = "Via::<SinkSection>")]
     pub sink: SinkTaskSpec,
     /// The connection between the two tasks.
     #[serde(default)]
@@ -465,7 +465,7 @@ impl SinkSpec {
     }
 
     /// Returns the topic that the rows of a table go to; `None` if the target has no topics.
-    pub fn topic_of(&self, table: &TableSchema) -> Option<String> {
+    pub fn topic_of(&self, table: &SourceTable) -> Option<String> {
         match self {
             Self::Mysql(_) => None,
             Self::Kafka(sink) => Some(sink.records.topic.render(&sink.records.topic_prefix, &table.on_target().name)),

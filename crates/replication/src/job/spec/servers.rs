@@ -143,7 +143,7 @@ impl MysqlLogin {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "source", title = "`[source]`")]
 #[schemars(extend("allOf" = [{ "oneOf": [{ "required": ["host"] }, { "required": ["hosts"] }] }]))]
-pub(super) struct SourceTable {
+pub(super) struct SourceSection {
     #[serde(flatten)]
     servers: SourceServers,
     #[serde(flatten)]
@@ -192,7 +192,7 @@ impl SourceServers {
     }
 }
 
-impl From<SourceSpec> for SourceTable {
+impl From<SourceSpec> for SourceSection {
     fn from(source: SourceSpec) -> Self {
         let endpoint = &source.endpoint;
         let has_one_host = source.standbys.is_empty();
@@ -211,10 +211,10 @@ impl From<SourceSpec> for SourceTable {
     }
 }
 
-impl TryFrom<SourceTable> for SourceSpec {
+impl TryFrom<SourceSection> for SourceSpec {
     type Error = &'static str;
 
-    fn try_from(table: SourceTable) -> Result<Self, Self::Error> {
+    fn try_from(table: SourceSection) -> Result<Self, Self::Error> {
         let (endpoint, standbys) = table.servers.into_servers()?;
         Ok(Self {
             endpoint,
@@ -343,7 +343,7 @@ impl KafkaBrokers {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 #[schemars(inline)]
-pub(super) enum SinkTable {
+pub(super) enum SinkSection {
     Mysql(Box<MysqlSinkTable>),
     Kafka(Box<KafkaSinkTable>),
 }
@@ -383,7 +383,7 @@ struct SinkPlacement {
     preferences: Preferences,
 }
 
-impl From<SinkTaskSpec> for SinkTable {
+impl From<SinkTaskSpec> for SinkSection {
     fn from(sink: SinkTaskSpec) -> Self {
         let placement = SinkPlacement {
             constraint: sink.constraints,
@@ -404,12 +404,12 @@ impl From<SinkTaskSpec> for SinkTable {
     }
 }
 
-impl TryFrom<SinkTable> for SinkTaskSpec {
+impl TryFrom<SinkSection> for SinkTaskSpec {
     type Error = &'static str;
 
-    fn try_from(table: SinkTable) -> Result<Self, Self::Error> {
+    fn try_from(table: SinkSection) -> Result<Self, Self::Error> {
         let (kind, placement) = match table {
-            SinkTable::Mysql(table) => {
+            SinkSection::Mysql(table) => {
                 let (endpoint, standbys) = table.servers.into_servers()?;
                 let sink = MysqlSink {
                     endpoint,
@@ -418,7 +418,7 @@ impl TryFrom<SinkTable> for SinkTaskSpec {
                 };
                 (SinkSpec::Mysql(sink), table.placement)
             }
-            SinkTable::Kafka(table) => {
+            SinkSection::Kafka(table) => {
                 let sink = table.brokers.add_to(table.settings)?;
                 (SinkSpec::Kafka(Box::new(sink)), table.placement)
             }

@@ -5,7 +5,7 @@
 
 use peer_schema::definition::ChangeIntent;
 use peer_schema::sql::name::has_name;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::contract::ForeignParts;
 use crate::diagnostic::Diagnostic;
@@ -16,7 +16,7 @@ use crate::planner::rules::{Reaction, TableEvent, Tenancy};
 use crate::planner::safeguards;
 use crate::planner::schema_change::mapping;
 use crate::planner::schema_change::row_risks::{discarded_by_resync, omitted_rows, react, unsafe_change};
-use crate::planner::schema_change::statement::{DdlMode, Statement};
+use crate::planner::schema_change::statement::{DdlMode, PlannedStatement};
 use crate::planner::schema_change::target_change::{ColumnDoubts, TargetChange};
 use crate::planner::writers::{self, Writer};
 use crate::resync::definition::has_same_order;
@@ -25,7 +25,7 @@ use crate::stream::{CopyRow, DdlStep, ExistingRowsAction, key_differs};
 #[derive(Debug)]
 pub(super) struct AlteredTable {
     /// The source table's definition after the change.
-    pub table: TableSchema,
+    pub table: SourceTable,
     /// `None` if the target's table stays as it is.
     pub change: Option<TargetChange>,
     /// Set if the table is resynchronized or replaced afterwards.
@@ -39,7 +39,7 @@ pub(super) struct AlteredTable {
 }
 
 impl AlteredTable {
-    fn unchanged(table: TableSchema) -> Self {
+    fn unchanged(table: SourceTable) -> Self {
         Self {
             table,
             change: None,
@@ -62,7 +62,7 @@ struct Assessment {
 }
 
 /// Assesses `DdlStep::Execute` or `DdlStep::Swap`.
-pub(super) fn assess(draft: &mut Draft<'_>, statement: &Statement<'_>, step: &DdlStep) -> Planned<AlteredTable> {
+pub(super) fn assess(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, step: &DdlStep) -> Planned<AlteredTable> {
     let before = statement.known(step.tables()[0])?;
     let intent = &statement.ddl.intent;
     let mut after = statement.resolved_table(&before.name, &mapping::left_out(before, intent))?;
@@ -143,7 +143,7 @@ pub(super) fn assess(draft: &mut Draft<'_>, statement: &Statement<'_>, step: &Dd
 /// Returns the reaction to what the change does to the identity of the job's rows.
 fn key_reaction(
     change: &TargetChange,
-    (before, after): (&TableSchema, &TableSchema),
+    (before, after): (&SourceTable, &SourceTable),
     tenancy: Tenancy,
     is_safe: bool,
 ) -> Reaction {
@@ -151,21 +151,16 @@ fn key_reaction(
     if tenancy.decide(TableEvent::RenameColumn) != Reaction::Apply {
         repeated.renamed_columns.clear();
     }
-    let event = key_event(
-        &before.live_target_definition(),
-        &after.live_target_definition(),
-        &repeated,
-        is_safe,
-    );
+    let event = key_event(before, after, &repeated, is_safe);
     event.map_or(Reaction::Apply, |event| tenancy.decide(event))
 }
 
 /// Leaves `change` as it is if the target can repeat the source's statement.
 fn adapt_to_other_rows(
     draft: &Draft<'_>,
-    statement: &Statement<'_>,
+    statement: &PlannedStatement<'_>,
     change: &mut TargetChange,
-    (before, after): (&TableSchema, &mut TableSchema),
+    (before, after): (&SourceTable, &mut SourceTable),
     tenancy: Tenancy,
     others: &[Writer],
 ) -> Planned<ColumnDoubts> {
@@ -192,8 +187,8 @@ fn adapt_to_other_rows(
 /// Chooses between a statement, a resynchronization and a staging table.
 fn conclude(
     draft: &mut Draft<'_>,
-    statement: &Statement<'_>,
-    (before, after): (&TableSchema, TableSchema),
+    statement: &PlannedStatement<'_>,
+    (before, after): (&SourceTable, SourceTable),
     mut change: TargetChange,
     assessment: Assessment,
 ) -> Planned<AlteredTable> {
@@ -278,7 +273,7 @@ fn conclude(
 }
 
 /// Whether a statement can neither harm a foreign row nor make its writer's inserts fail.
-fn is_extension(step: &DdlStep, before: &TableSchema, after: &TableSchema, intent: &ChangeIntent) -> bool {
+fn is_extension(step: &DdlStep, before: &SourceTable, after: &SourceTable, intent: &ChangeIntent) -> bool {
     matches!(step, DdlStep::Execute { .. })
         && intent.dropped_columns.is_empty()
         && intent.renamed_columns.is_empty()
@@ -295,7 +290,7 @@ fn is_extension(step: &DdlStep, before: &TableSchema, after: &TableSchema, inten
 }
 
 /// Whether the target stores values that a resynchronization does not compare: the generated columns of a keyless table.
-fn has_uncompared_values(table: &TableSchema) -> bool {
+fn has_uncompared_values(table: &SourceTable) -> bool {
     let table = table.on_target();
     table.key.is_none() && (0..table.columns.len()).any(|index| table.columns[index].is_generated && table.is_stored(index))
 }

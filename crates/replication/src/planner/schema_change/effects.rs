@@ -4,23 +4,23 @@ use peer_schema::definition::doubtful_columns;
 use peer_schema::filter::RowFilter;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::target_table::staging_name;
-use peer_schema::table::{ColumnRole, RowProvenance, TableSchema, TableState};
+use peer_schema::table::{ColumnRole, RowProvenance, SourceTable, TableState};
 
 use crate::contract::{RowSet, enters_by_resync, owned_rows};
 use crate::diagnostic::{Action, Diagnostic, ErrorCode};
 use crate::planner::draft::Draft;
-use crate::planner::expectation::{Cause, Expectation, require_suitable};
+use crate::planner::expectation::{CitedStatement, Expectation, require_suitable};
 use crate::planner::plan::Planned;
 use crate::planner::resync::{self, CopyStart};
 use crate::planner::schema_change::alter::AlteredTable;
 use crate::planner::schema_change::renames;
 use crate::planner::schema_change::review::{Exchange, Review};
-use crate::planner::schema_change::statement::{DdlMode, Statement};
+use crate::planner::schema_change::statement::{DdlMode, PlannedStatement};
 use crate::planner::step::Step;
 use crate::planner::{admission, safeguards, writers};
 use crate::stream::{DdlKind, DdlStep, ExistingRowsAction, Replacement, key_differs};
 
-pub(super) fn plan_steps(draft: &mut Draft<'_>, statement: &mut Statement<'_>, mut review: Review) -> Planned<()> {
+pub(super) fn plan_steps(draft: &mut Draft<'_>, statement: &mut PlannedStatement<'_>, mut review: Review) -> Planned<()> {
     let names: Vec<TableName> = statement.ddl.steps.iter().flat_map(new_names).cloned().collect();
     if statement.applies() && !names.is_empty() {
         draft.push(Step::DropViews(names))?;
@@ -63,7 +63,7 @@ fn new_names(step: &DdlStep) -> Vec<&TableName> {
     }
 }
 
-fn alter(draft: &mut Draft<'_>, statement: &mut Statement<'_>, step: &DdlStep, altered: AlteredTable) -> Planned<()> {
+fn alter(draft: &mut Draft<'_>, statement: &mut PlannedStatement<'_>, step: &DdlStep, altered: AlteredTable) -> Planned<()> {
     let AlteredTable {
         table: mut after,
         change,
@@ -75,7 +75,7 @@ fn alter(draft: &mut Draft<'_>, statement: &mut Statement<'_>, step: &DdlStep, a
     if let Some(change) = change
         && !change.add_steps(
             draft,
-            Cause::new(&statement.ddl),
+            CitedStatement::new(&statement.ddl),
             altered.may_replace && !statement.renames_tables(),
         )?
     {
@@ -107,12 +107,12 @@ fn alter(draft: &mut Draft<'_>, statement: &mut Statement<'_>, step: &DdlStep, a
     Ok(())
 }
 
-fn create(draft: &mut Draft<'_>, statement: &mut Statement<'_>, name: &TableName) -> Planned<()> {
+fn create(draft: &mut Draft<'_>, statement: &mut PlannedStatement<'_>, name: &TableName) -> Planned<()> {
     let mut table = statement.resolved_table(name, &[])?;
     draft.require_writable(table.target_name())?;
     if statement.applies() && provide_table(draft, statement, &mut table)? {
         let expectation = Expectation::Created {
-            cause: Cause::new(&statement.ddl),
+            cause: CitedStatement::new(&statement.ddl),
             definition: statement.target_definition(&table),
         };
         draft.push(Step::Expect {
@@ -127,7 +127,7 @@ fn create(draft: &mut Draft<'_>, statement: &mut Statement<'_>, name: &TableName
 
 /// Creates the target table of a new source table, and returns true. A table that is meant to have other rows may already exist. Any
 /// other existing table is dropped, but only if it is empty.
-fn provide_table(draft: &mut Draft<'_>, statement: &Statement<'_>, table: &mut TableSchema) -> Planned<bool> {
+fn provide_table(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, table: &mut SourceTable) -> Planned<bool> {
     let name = table.target_name().clone();
     let others = statement.other_writers(draft, table)?;
     writers::require_separate_keys(table, &others)?;
@@ -138,7 +138,7 @@ fn provide_table(draft: &mut Draft<'_>, statement: &Statement<'_>, table: &mut T
         None
     };
     writers::report_lost_rows(draft, &others)?;
-    let is_mixed = |table: &TableSchema| table.contract().history().provenance == RowProvenance::Mixed;
+    let is_mixed = |table: &SourceTable| table.contract().history().provenance == RowProvenance::Mixed;
     let is_part = table.transforms().part_filter().is_some();
     let mut is_adapted = false;
     if !is_part && others.is_empty() && !is_mixed(table) {
@@ -161,12 +161,7 @@ fn provide_table(draft: &mut Draft<'_>, statement: &Statement<'_>, table: &mut T
             let in_place = Action::manual("remove the differences with ALTER TABLE on the target")
                 .note("Do not drop the table, which may hold rows that the source no longer has.");
             if !is_adapted {
-                require_suitable(
-                    &table.on_target(),
-                    current,
-                    draft.settings.server,
-                    is_part.then_some(&in_place),
-                )?;
+                require_suitable(table, current, draft.settings.server, is_part.then_some(&in_place))?;
             }
             resync::raise_counter(draft, table, current)?;
         }
@@ -176,7 +171,7 @@ fn provide_table(draft: &mut Draft<'_>, statement: &Statement<'_>, table: &mut T
 }
 
 /// Takes over the definition that was looked up on the source, and starts the table's copy or resynchronization.
-fn replace(draft: &mut Draft<'_>, statement: &mut Statement<'_>, by: &Replacement) -> Planned<()> {
+fn replace(draft: &mut Draft<'_>, statement: &mut PlannedStatement<'_>, by: &Replacement) -> Planned<()> {
     let settings = draft.settings;
     let mut by = by.clone();
     let name = by.table.name.clone();
@@ -222,7 +217,7 @@ fn replace(draft: &mut Draft<'_>, statement: &mut Statement<'_>, by: &Replacemen
     Ok(())
 }
 
-fn exchange(draft: &mut Draft<'_>, statement: &mut Statement<'_>, step: &DdlStep, exchange: Exchange) -> Planned<()> {
+fn exchange(draft: &mut Draft<'_>, statement: &mut PlannedStatement<'_>, step: &DdlStep, exchange: Exchange) -> Planned<()> {
     if let (DdlStep::Exchange { table, with, partition }, Exchange::Due) = (step, exchange) {
         draft.push(Step::ExchangePartition {
             table: statement.known(table)?.target_name().clone(),
@@ -239,7 +234,7 @@ fn exchange(draft: &mut Draft<'_>, statement: &mut Statement<'_>, step: &DdlStep
     Ok(())
 }
 
-fn drop_table(draft: &mut Draft<'_>, statement: &mut Statement<'_>, name: &TableName, is_confined: bool) -> Planned<()> {
+fn drop_table(draft: &mut Draft<'_>, statement: &mut PlannedStatement<'_>, name: &TableName, is_confined: bool) -> Planned<()> {
     // If an earlier owner has already done the rename, the name now belongs to a different table.
     if let Some(table) = statement
         .outcome
@@ -259,7 +254,7 @@ fn drop_table(draft: &mut Draft<'_>, statement: &mut Statement<'_>, name: &Table
     Ok(())
 }
 
-fn truncate(draft: &mut Draft<'_>, statement: &mut Statement<'_>, name: &TableName, is_confined: bool) -> Planned<()> {
+fn truncate(draft: &mut Draft<'_>, statement: &mut PlannedStatement<'_>, name: &TableName, is_confined: bool) -> Planned<()> {
     statement.outcome.invalidate_ghosts(name);
     let mut table = statement.known(name)?.clone();
     if statement.request.mode != DdlMode::Returning {
@@ -283,7 +278,7 @@ fn truncate(draft: &mut Draft<'_>, statement: &mut Statement<'_>, name: &TableNa
 }
 
 /// Deletes the rows within the present and former boundaries, or marks them as deleted.
-fn remove_own_rows(draft: &mut Draft<'_>, statement: &Statement<'_>, source: &TableSchema) -> Planned<()> {
+fn remove_own_rows(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, source: &SourceTable) -> Planned<()> {
     let part = source.owned_part(None);
     let others = statement.other_writers(draft, source)?;
     let current = draft.definition(&part.name)?;
@@ -324,7 +319,7 @@ fn remove_own_rows(draft: &mut Draft<'_>, statement: &Statement<'_>, source: &Ta
     })
 }
 
-fn alter_schema(draft: &mut Draft<'_>, statement: &mut Statement<'_>, schema: &str, collation: &str) -> Planned<()> {
+fn alter_schema(draft: &mut Draft<'_>, statement: &mut PlannedStatement<'_>, schema: &str, collation: &str) -> Planned<()> {
     statement.outcome.set_collation(schema, collation);
     for schema in statement
         .outcome
@@ -341,7 +336,7 @@ fn alter_schema(draft: &mut Draft<'_>, statement: &mut Statement<'_>, schema: &s
 }
 
 /// `peer check` gives the same warnings for a job's initial tables.
-fn warn_about_generated_columns(draft: &mut Draft<'_>, table: &TableSchema) {
+fn warn_about_generated_columns(draft: &mut Draft<'_>, table: &SourceTable) {
     for column in &table.state.plain_columns {
         let message = "a generated column is an ordinary column on the target, which the job fills (PEER2050)";
         draft.warn(Some(table.target_name()), message, Some(format!("column `{column}`").into()));

@@ -7,10 +7,10 @@ use crate::ddl::DdlAction;
 use crate::ddl::takeover::{ApprovalReason, Attempt, JournalEntry, definition_hash};
 use crate::diagnostic::redactable::Redactable;
 use crate::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
-use crate::planner::draft::{Draft, Event};
+use crate::planner::draft::{Draft, PlannerEvent};
 use crate::planner::facts::Question;
 use crate::planner::plan::{Halt, Planned, gather};
-use crate::planner::schema_change::statement::{DdlRequest, Statement};
+use crate::planner::schema_change::statement::{DdlRequest, PlannedStatement};
 use crate::planner::schema_change::{alter, effects, review};
 use crate::planner::step::{Step, TableAlteration};
 use crate::planner::stops::schema_change_diagnostic;
@@ -26,11 +26,11 @@ pub struct SchemaChange<'a> {
     pub request: &'a DdlRequest,
 }
 
-impl Event for SchemaChange<'_> {
+impl PlannerEvent for SchemaChange<'_> {
     type Outcome = ProgressEdit;
 
     fn draft(&self, draft: &mut Draft<'_>) -> Planned<ProgressEdit> {
-        let mut statement = Statement::new(draft.settings, self.request, self.progress, self.ddl);
+        let mut statement = PlannedStatement::new(draft.settings, self.request, self.progress, self.ddl);
         statement.attempt = earlier_attempt(draft, self.progress, self.ddl)?;
         require_approvals(draft, &statement)?;
         if statement.renames_tables() && statement.attempt.is_begun() {
@@ -80,7 +80,7 @@ pub struct RebuildStart<'a> {
     pub request: &'a DdlRequest,
 }
 
-impl Event for RebuildStart<'_> {
+impl PlannerEvent for RebuildStart<'_> {
     type Outcome = Result<TableAlteration, &'static str>;
 
     fn draft(&self, draft: &mut Draft<'_>) -> Planned<Self::Outcome> {
@@ -95,7 +95,7 @@ impl Event for RebuildStart<'_> {
             counted_rows: Some(0),
             ..self.request.clone()
         };
-        let mut statement = Statement::new(draft.settings, &request, self.progress, self.swap);
+        let mut statement = PlannedStatement::new(draft.settings, &request, self.progress, self.swap);
         statement.ddl.ghost_rows = Some(0);
         refresh_contracts(draft, &mut statement)?;
         Ok(match alter::assess(draft, &statement, &statement.ddl.steps[0])?.change {
@@ -138,8 +138,8 @@ fn earlier_attempt(draft: &Draft<'_>, progress: &Progress, ddl: &Ddl) -> Planned
 }
 
 /// Pauses for the reasons that do not depend on the target's tables.
-fn require_approvals(draft: &Draft<'_>, statement: &Statement<'_>) -> Planned<()> {
-    let Statement {
+fn require_approvals(draft: &Draft<'_>, statement: &PlannedStatement<'_>) -> Planned<()> {
+    let PlannedStatement {
         ddl, request, attempt, ..
     } = statement;
     let missing = statement.missing_features();
@@ -176,7 +176,7 @@ fn require_approvals(draft: &Draft<'_>, statement: &Statement<'_>) -> Planned<()
 }
 
 /// Stops, and has the journal record those of the reasons that it lacks.
-fn pause<T>(draft: &Draft<'_>, statement: &Statement<'_>, new: &[ApprovalReason], diagnostic: Diagnostic) -> Planned<T> {
+fn pause<T>(draft: &Draft<'_>, statement: &PlannedStatement<'_>, new: &[ApprovalReason], diagnostic: Diagnostic) -> Planned<T> {
     let (before, known) = match statement.attempt.clone() {
         Attempt::Asked { before, reasons } => (before, reasons),
         Attempt::Refused { before } => (before, Vec::new()),
@@ -209,7 +209,7 @@ fn pause<T>(draft: &Draft<'_>, statement: &Statement<'_>, new: &[ApprovalReason]
 }
 
 /// Brings the contracts of the statement's tables up to date.
-fn refresh_contracts(draft: &Draft<'_>, statement: &mut Statement<'_>) -> Planned<()> {
+fn refresh_contracts(draft: &Draft<'_>, statement: &mut PlannedStatement<'_>) -> Planned<()> {
     // Taking the lock later would outdate the facts.
     let altered = statement.ddl.steps.iter().filter_map(|step| match step {
         DdlStep::Execute { table } | DdlStep::Swap { table, .. } if statement.applies() => statement.outcome.table(table),

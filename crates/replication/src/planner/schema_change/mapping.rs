@@ -3,14 +3,14 @@
 use peer_schema::definition::ChangeIntent;
 use peer_schema::sql::name::{has_name, is_same_name};
 use peer_schema::table::compatibility::rounding_differences;
-use peer_schema::table::{MappedColumn, TableSchema};
+use peer_schema::table::{MappedColumn, SourceTable};
 
 use crate::planner::plan::Planned;
-use crate::planner::schema_change::statement::Statement;
+use crate::planner::schema_change::statement::PlannedStatement;
 
 /// Returns the table's definition after a skipped statement. The target is unchanged, and rows include only the columns that
 /// both sides have.
-pub(super) fn skipped(statement: &Statement<'_>, before: &TableSchema, after: &TableSchema) -> Planned<TableSchema> {
+pub(super) fn skipped(statement: &PlannedStatement<'_>, before: &SourceTable, after: &SourceTable) -> Planned<SourceTable> {
     let intent = &statement.ddl.intent;
     let impossible = |found: String| {
         let expected = "a change that can be skipped: added or dropped columns, indexes, constraints, options";
@@ -57,7 +57,7 @@ pub(super) fn skipped(statement: &Statement<'_>, before: &TableSchema, after: &T
 
 /// Returns the columns that are not replicated because the schema change that added them was skipped. The names reflect any
 /// renames in `intent`.
-pub(super) fn left_out(before: &TableSchema, intent: &ChangeIntent) -> Vec<String> {
+pub(super) fn left_out(before: &SourceTable, intent: &ChangeIntent) -> Vec<String> {
     let old = before.map.iter().flat_map(|map| map.left_out.iter());
     let kept = old.filter(|name| !has_name(&intent.dropped_columns, name));
     kept.map(|name| intent.new_column_name(name).to_owned()).collect()
@@ -65,10 +65,10 @@ pub(super) fn left_out(before: &TableSchema, intent: &ChangeIntent) -> Vec<Strin
 
 /// Returns the statement's intent in terms of the target table's columns.
 pub(super) fn target_intent(
-    statement: &Statement<'_>,
+    statement: &PlannedStatement<'_>,
     on_source: &ChangeIntent,
-    before: &TableSchema,
-    after: &TableSchema,
+    before: &SourceTable,
+    after: &SourceTable,
 ) -> Planned<ChangeIntent> {
     let mut intent = ChangeIntent {
         renamed_columns: Vec::new(),
@@ -97,7 +97,7 @@ pub(super) fn target_intent(
 }
 
 /// Returns the source and target names of the replicated columns, in the target's order.
-fn replicated_columns(table: &TableSchema) -> Vec<(String, String)> {
+fn replicated_columns(table: &SourceTable) -> Vec<(String, String)> {
     match table.map.as_ref().filter(|map| !map.columns.is_empty()) {
         None => table
             .columns

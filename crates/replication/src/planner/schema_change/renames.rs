@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 
 use peer_schema::definition::ForeignKey;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use peer_schema::table::reshape::name_after;
 use peer_schema::table::target_table::staging_name;
 
 use crate::ddl::DdlOutcome;
 use crate::planner::draft::Draft;
 use crate::planner::plan::Planned;
-use crate::planner::schema_change::statement::{DdlMode, Statement};
+use crate::planner::schema_change::statement::{DdlMode, PlannedStatement};
 use crate::planner::step::Step;
 
 /// Plans `DdlStep::Rename`.
 pub(super) fn rename(
     draft: &mut Draft<'_>,
-    statement: &mut Statement<'_>,
+    statement: &mut PlannedStatement<'_>,
     pairs: &[(TableName, TableName)],
     moved: &[(TableName, Option<TableName>)],
 ) -> Planned<()> {
@@ -73,13 +73,13 @@ pub(super) fn rename(
 
 /// Prepares a table that leaves the job under the name `new`, and returns an unused name for it in its present schema. Its constraints
 /// are dropped, because they could block the job's tables, and the job will not see a later `DROP TABLE`.
-fn release(draft: &mut Draft<'_>, table: &TableSchema, new: &TableName, after: &DdlOutcome) -> Planned<TableName> {
+fn release(draft: &mut Draft<'_>, table: &SourceTable, new: &TableName, after: &DdlOutcome) -> Planned<TableName> {
     let live = table.target_name();
     if table.state.is_staged {
         draft.push(Step::DropStagingTable(live.clone()))?;
     }
     draft.push(Step::ReleaseConstraints {
-        table: Box::new(table.live_target_definition().into_owned()),
+        table: Box::new(table.live_target_definition()),
         only: None,
     })?;
     let stem: String = new.table.chars().take(50).collect();
@@ -101,10 +101,14 @@ fn release(draft: &mut Draft<'_>, table: &TableSchema, new: &TableName, after: &
 }
 
 /// Plans `DdlStep::Repoint`: the keys of child tables refer to the same names as on the source, even if the target lacks those tables.
-pub(super) fn repoint(draft: &mut Draft<'_>, statement: &mut Statement<'_>, pairs: &[(TableName, TableName)]) -> Planned<()> {
+pub(super) fn repoint(
+    draft: &mut Draft<'_>,
+    statement: &mut PlannedStatement<'_>,
+    pairs: &[(TableName, TableName)],
+) -> Planned<()> {
     let is_repointed = |key: &ForeignKey| pairs.iter().any(|(from, _)| *from == key.parent);
-    let is_child = |child: &&TableSchema| child.definition.foreign_keys.iter().any(is_repointed);
-    let children: Vec<TableSchema> = statement.outcome.tables().filter(is_child).cloned().collect();
+    let is_child = |child: &&SourceTable| child.definition.foreign_keys.iter().any(is_repointed);
+    let children: Vec<SourceTable> = statement.outcome.tables().filter(is_child).cloned().collect();
     let repointed = statement.outcome.repoint(pairs, &statement.request.wanted);
     repointed.map_err(|faults| statement.violates_rules(&faults))?;
     if statement.request.mode == DdlMode::Returning {
@@ -128,7 +132,7 @@ pub(super) fn repoint(draft: &mut Draft<'_>, statement: &mut Statement<'_>, pair
     Ok(())
 }
 
-fn referring(statement: &Statement<'_>, key: &ForeignKey) -> Box<ForeignKey> {
+fn referring(statement: &PlannedStatement<'_>, key: &ForeignKey) -> Box<ForeignKey> {
     Box::new(ForeignKey {
         parent: statement.referenced_name(&key.parent),
         ..key.clone()
@@ -138,13 +142,13 @@ fn referring(statement: &Statement<'_>, key: &ForeignKey) -> Box<ForeignKey> {
 /// Returns the renames to run atomically on the target, including those of staging tables. `departures` gives the new target name
 /// of each table that leaves the job.
 fn target_pairs(
-    statement: &Statement<'_>,
+    statement: &PlannedStatement<'_>,
     pairs: &[(TableName, TableName)],
     moved: &[(TableName, Option<TableName>)],
     departures: &BTreeMap<&TableName, TableName>,
 ) -> Vec<(TableName, TableName)> {
     let wanted = &statement.request.wanted;
-    let on_target = |name: &TableName| statement.outcome.table(name).map_or(name, TableSchema::target_name).clone();
+    let on_target = |name: &TableName| statement.outcome.table(name).map_or(name, SourceTable::target_name).clone();
     let to = |before: &TableName, after: &Option<TableName>| match after {
         Some(after) => wanted.choice(after).map_or_else(|| after.clone(), |chosen| chosen.to),
         None => departures[before].clone(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::contract::{ForeignParts, RowSet, SurplusRows, surplus_rows};
 use crate::ddl::takeover::{Attempt, TakeoverDecision, verdict};
@@ -14,7 +14,7 @@ use crate::planner::rules::{Reaction, TableEvent};
 use crate::planner::safeguards::at_risk_in_gap;
 use crate::planner::schema_change::alter::{self, AlteredTable};
 use crate::planner::schema_change::row_risks::{discarded_by_resync, react};
-use crate::planner::schema_change::statement::Statement;
+use crate::planner::schema_change::statement::PlannedStatement;
 use crate::planner::schema_change::target_change::TargetChange;
 use crate::stream::{DdlKind, DdlStep};
 
@@ -41,7 +41,7 @@ pub(super) enum Exchange {
 }
 
 /// `tables` are all of the job's.
-pub(super) fn review(draft: &mut Draft<'_>, statement: &Statement<'_>, tables: &[TableSchema]) -> Planned<Review> {
+pub(super) fn review(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, tables: &[SourceTable]) -> Planned<Review> {
     let mut review = Review::default();
     let mut objections = Vec::new();
     if statement.applies() && !statement.is_renamed {
@@ -75,7 +75,7 @@ pub(super) fn review(draft: &mut Draft<'_>, statement: &Statement<'_>, tables: &
 /// Decides about each step that acts on a whole table, and returns any objection to them.
 fn review_whole_tables(
     draft: &Draft<'_>,
-    statement: &Statement<'_>,
+    statement: &PlannedStatement<'_>,
     confined: &mut BTreeSet<TableName>,
 ) -> Planned<Option<Diagnostic>> {
     let mut events = Vec::new();
@@ -107,12 +107,12 @@ fn review_whole_tables(
     Ok(objection_to(statement, reason, losses))
 }
 
-fn objection_to(statement: &Statement<'_>, reason: &str, losses: Vec<Option<String>>) -> Option<Diagnostic> {
+fn objection_to(statement: &PlannedStatement<'_>, reason: &str, losses: Vec<Option<String>>) -> Option<Diagnostic> {
     let losses: Vec<String> = losses.into_iter().flatten().collect();
     (!losses.is_empty()).then(|| statement.objection(reason, &losses.join(", and ")))
 }
 
-fn gap_objection(draft: &Draft<'_>, statement: &Statement<'_>, tables: &[TableSchema]) -> Planned<Option<Diagnostic>> {
+fn gap_objection(draft: &Draft<'_>, statement: &PlannedStatement<'_>, tables: &[SourceTable]) -> Planned<Option<Diagnostic>> {
     let losses = gather(statement.ddl.gaps().map(|(name, successor)| {
         if statement.outcome.table(name).is_none() && statement.request.wanted.keeps_deleted_rows(name) {
             return Ok(Some(format!("the rows that the source has since deleted from {name}")));
@@ -127,7 +127,7 @@ fn gap_objection(draft: &Draft<'_>, statement: &Statement<'_>, tables: &[TableSc
 }
 
 /// Returns the objection to the resynchronizations that take the place of a statement; `None` if they discard nothing.
-fn resync_objection(statement: &Statement<'_>) -> Option<Diagnostic> {
+fn resync_objection(statement: &PlannedStatement<'_>) -> Option<Diagnostic> {
     let is_resynced =
         |step: &&DdlStep| statement.applies() && matches!(step, DdlStep::Replace { by: Some(_), .. } | DdlStep::Recopy { .. });
     let names = statement.ddl.steps.iter().filter(is_resynced).flat_map(DdlStep::tables);
@@ -138,7 +138,7 @@ fn resync_objection(statement: &Statement<'_>) -> Option<Diagnostic> {
 }
 
 /// Returns the objection to a skipped statement whose table is about to be replaced by a new copy, which shows the statement's effect.
-fn staging_objection(statement: &Statement<'_>) -> Option<Diagnostic> {
+fn staging_objection(statement: &PlannedStatement<'_>) -> Option<Diagnostic> {
     use DdlKind::{AlterTable, DropColumn, DropDatabase, DropTable, Truncate};
     if !statement.is_skipped()
         || !matches!(
@@ -158,7 +158,7 @@ fn staging_objection(statement: &Statement<'_>) -> Option<Diagnostic> {
 
 /// Describes what only the target has in a table that the source drops; `None` if nothing, or if `on_ddl` gives it up. The statement
 /// may be the last step of a manual swap, in which the source has lost nothing.
-fn discarded_by_drop(draft: &Draft<'_>, statement: &Statement<'_>, table: &TableSchema) -> Planned<Option<String>> {
+fn discarded_by_drop(draft: &Draft<'_>, statement: &PlannedStatement<'_>, table: &SourceTable) -> Planned<Option<String>> {
     let kind = statement.ddl.kind;
     let is_wanted = matches!(kind, DdlKind::DropTable | DdlKind::DropDatabase) && draft.settings.on_ddl.applies_explicitly(kind);
     if is_wanted || table.state.is_staged {
@@ -183,7 +183,7 @@ fn discarded_by_drop(draft: &Draft<'_>, statement: &Statement<'_>, table: &Table
 
 /// Describes the rows that only the target has in a table that the source truncates; `None` if it keeps no such rows, or if `on_ddl`
 /// gives them up.
-fn discarded_by_truncate(draft: &Draft<'_>, table: &TableSchema) -> Planned<Option<String>> {
+fn discarded_by_truncate(draft: &Draft<'_>, table: &SourceTable) -> Planned<Option<String>> {
     if draft.settings.on_ddl.applies_explicitly(DdlKind::Truncate) || surplus_rows(table) != SurplusRows::Kept {
         return Ok(None);
     }
@@ -194,7 +194,7 @@ fn discarded_by_truncate(draft: &Draft<'_>, table: &TableSchema) -> Planned<Opti
 }
 
 /// Whether both tables of an `EXCHANGE PARTITION` have exactly the source's rows on the target, in the same partitions.
-fn can_exchange(draft: &Draft<'_>, statement: &Statement<'_>, names: [&TableName; 2]) -> Planned<bool> {
+fn can_exchange(draft: &Draft<'_>, statement: &PlannedStatement<'_>, names: [&TableName; 2]) -> Planned<bool> {
     if !statement.applies() || !statement.ddl.session.server.is_like(draft.settings.server) {
         return Ok(false);
     }

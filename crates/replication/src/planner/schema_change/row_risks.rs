@@ -1,7 +1,7 @@
 //! Finds out what a statement may do to a table's rows, and what repairing them would cost.
 
 use peer_schema::definition::{Circumstances, TableChange, row_risk};
-use peer_schema::table::{TableSchema, TargetRole};
+use peer_schema::table::{SourceTable, TargetRole};
 
 use crate::contract::{SurplusRows, changed_filter, skipped_writes, surplus_rows};
 use crate::ddl::mask_guard::changed_mask;
@@ -11,12 +11,17 @@ use crate::job::skip::ddl_without_effect;
 use crate::planner::draft::Draft;
 use crate::planner::plan::Planned;
 use crate::planner::rules::{Reaction, TableEvent, Tenancy};
-use crate::planner::schema_change::statement::Statement;
+use crate::planner::schema_change::statement::PlannedStatement;
 use crate::planner::{safeguards, writers};
 use crate::stream::{DdlKind, DdlStep};
 
 /// Returns the reaction to a statement that acts on a whole table or partition, or stops.
-pub(super) fn react(draft: &Draft<'_>, statement: &Statement<'_>, table: &TableSchema, event: TableEvent) -> Planned<Reaction> {
+pub(super) fn react(
+    draft: &Draft<'_>,
+    statement: &PlannedStatement<'_>,
+    table: &SourceTable,
+    event: TableEvent,
+) -> Planned<Reaction> {
     let others = statement.other_writers(draft, table)?;
     if table.state.is_staged {
         safeguards::require_no_outside_rows(draft, table)?;
@@ -45,9 +50,9 @@ pub(super) fn react(draft: &Draft<'_>, statement: &Statement<'_>, table: &TableS
 
 /// Returns why altering the target's table is not known to give the source's rows; `None` if it is.
 pub(super) fn unsafe_change(
-    statement: &Statement<'_>,
+    statement: &PlannedStatement<'_>,
     step: &DdlStep,
-    (before, after): (&TableSchema, &TableSchema),
+    (before, after): (&SourceTable, &SourceTable),
     tenancy: Tenancy,
 ) -> Option<String> {
     let intent = &statement.ddl.intent;
@@ -82,8 +87,8 @@ pub(super) fn unsafe_change(
 /// Returns the reason for resynchronizing the table if the counts differ or cannot be compared.
 pub(super) fn omitted_rows(
     draft: &mut Draft<'_>,
-    statement: &Statement<'_>,
-    table: &TableSchema,
+    statement: &PlannedStatement<'_>,
+    table: &SourceTable,
     tenancy: Tenancy,
 ) -> Planned<Option<String>> {
     if discarded_by_resync(statement, table).is_some() {
@@ -106,7 +111,7 @@ pub(super) fn omitted_rows(
 }
 
 /// Describes what a resynchronization that no operator has asked for would overwrite, although the target rightly has it.
-pub(super) fn discarded_by_resync(statement: &Statement<'_>, table: &TableSchema) -> Option<&'static str> {
+pub(super) fn discarded_by_resync(statement: &PlannedStatement<'_>, table: &SourceTable) -> Option<&'static str> {
     if skipped_writes(table).is_some() {
         Some("the effect of `filter.skip`")
     } else if table.key.is_none() && surplus_rows(table) == SurplusRows::Kept {

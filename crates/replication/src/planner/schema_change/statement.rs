@@ -2,7 +2,7 @@
 
 use peer_schema::definition::{TableDefinition, for_target, unportable_columns};
 use peer_schema::sql::name::{TableName, has_name};
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 use peer_schema::table::target_table::staging_name;
 
 use crate::ddl::DdlOutcome;
@@ -44,7 +44,7 @@ pub struct DdlRequest {
 }
 
 #[derive(Debug)]
-pub(super) struct Statement<'a> {
+pub(super) struct PlannedStatement<'a> {
     pub settings: &'a TargetSettings,
     pub request: &'a DdlRequest,
     pub ddl: Ddl,
@@ -56,7 +56,7 @@ pub(super) struct Statement<'a> {
     pub outcome: DdlOutcome,
 }
 
-impl<'a> Statement<'a> {
+impl<'a> PlannedStatement<'a> {
     pub(super) fn new(settings: &'a TargetSettings, request: &'a DdlRequest, progress: &Progress, ddl: &Ddl) -> Self {
         let outcome = DdlOutcome::begin(progress, ddl, &request.wanted);
         let mut ddl = ddl.clone();
@@ -85,16 +85,16 @@ impl<'a> Statement<'a> {
         self.applies() && self.ddl.steps.iter().any(|step| matches!(step, DdlStep::Rename { .. }))
     }
 
-    pub(super) fn known(&self, name: &TableName) -> Planned<&TableSchema> {
+    pub(super) fn known(&self, name: &TableName) -> Planned<&SourceTable> {
         Ok(self.outcome.table(name).ok_or_else(|| self.unknown(name))?)
     }
 
-    pub(super) fn other_writers(&self, draft: &Draft<'_>, table: &TableSchema) -> Planned<Vec<Writer>> {
+    pub(super) fn other_writers(&self, draft: &Draft<'_>, table: &SourceTable) -> Planned<Vec<Writer>> {
         writers::others(draft, table, self.outcome.tables())
     }
 
     /// Returns the stop for a statement that the table's contract does not permit.
-    pub(super) fn forbidden(&self, table: &TableSchema, others: &[Writer], fix: Action) -> Diagnostic {
+    pub(super) fn forbidden(&self, table: &SourceTable, others: &[Writer], fix: Action) -> Diagnostic {
         let description = safeguards::describe(table, others);
         self.not_replicable(
             redactable!("`{}`, while {description}", self.ddl.excerpt()),
@@ -132,7 +132,7 @@ impl<'a> Statement<'a> {
     }
 
     /// Returns the definition that the table must have on the target.
-    pub(super) fn target_definition(&self, table: &TableSchema) -> TableDefinition {
+    pub(super) fn target_definition(&self, table: &SourceTable) -> TableDefinition {
         let mut definition = table.live_target_definition().translated(self.settings.server);
         definition.map_parents(|parent| Some(self.referenced_name(parent)));
         definition
@@ -140,7 +140,7 @@ impl<'a> Statement<'a> {
 
     /// Returns the source table that the statement creates or alters, with the job's mapping and what is known about its target table.
     /// Columns in `left_out` are not replicated.
-    pub(super) fn resolved_table(&self, name: &TableName, left_out: &[String]) -> Planned<TableSchema> {
+    pub(super) fn resolved_table(&self, name: &TableName, left_out: &[String]) -> Planned<SourceTable> {
         let mut table = self
             .ddl
             .resolved_table()
@@ -178,7 +178,7 @@ impl<'a> Statement<'a> {
 
     /// Returns the features that the statement adds to a table and for which the target has no equivalent.
     pub(super) fn missing_features(&self) -> Vec<String> {
-        let missing = |table: &TableSchema| {
+        let missing = |table: &SourceTable| {
             let table = table.live_target_definition();
             for_target(&table.definition, &table.name.table, self.settings.server).missing
         };
@@ -238,7 +238,7 @@ impl<'a> Statement<'a> {
     }
 
     /// Like `name_conflict`, for a target table that also has rows of other origins, or rows that are marked as deleted.
-    pub(super) fn rows_conflict(&self, table: &TableSchema) -> Diagnostic {
+    pub(super) fn rows_conflict(&self, table: &SourceTable) -> Diagnostic {
         let rows = table
             .transforms()
             .part_filter()

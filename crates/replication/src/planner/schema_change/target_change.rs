@@ -2,13 +2,13 @@
 
 use peer_schema::definition::compare::{differences, have_same_partitions, is_unchanged};
 use peer_schema::definition::{ChangeIntent, ColumnDefinition, DdlSession, TableDefinition};
-use peer_schema::table::TableSchema;
+use peer_schema::table::SourceTable;
 
 use crate::contract::{ForeignParts, SurplusRows, skipped_writes, surplus_rows};
 use crate::ddl::online_change;
 use crate::ddl::takeover::{Attempt, TakeoverDecision, definition_hash, verdict, wording_effect};
 use crate::planner::draft::Draft;
-use crate::planner::expectation::{Cause, Expectation};
+use crate::planner::expectation::{CitedStatement, Expectation};
 use crate::planner::facts::Refusal;
 use crate::planner::plan::Planned;
 use crate::planner::reconciliation::Reconciliation;
@@ -16,7 +16,7 @@ use crate::planner::row_identity::has_key_of;
 use crate::planner::rules::{Reaction, TableEvent, Tenancy};
 use crate::planner::safeguards::{self, LOSSLESS_MODE};
 use crate::planner::schema_change::mapping;
-use crate::planner::schema_change::statement::Statement;
+use crate::planner::schema_change::statement::PlannedStatement;
 use crate::planner::step::{Step, TableAlteration};
 use crate::planner::writers::Writer;
 use crate::resync::definition::defer_unique_keys;
@@ -64,9 +64,9 @@ impl TargetChange {
     /// Returns the source's change in the target's terms.
     pub(super) fn new(
         draft: &Draft<'_>,
-        statement: &Statement<'_>,
+        statement: &PlannedStatement<'_>,
         step: &DdlStep,
-        (before, after): (&TableSchema, &TableSchema),
+        (before, after): (&SourceTable, &SourceTable),
         tenancy: Tenancy,
     ) -> Planned<Self> {
         let table = before.target_name().clone();
@@ -134,8 +134,8 @@ impl TargetChange {
     /// Finds out whether a rebuilt table can make the change that an online schema change tool has made to `table`.
     pub(super) fn consider_rebuild(
         &mut self,
-        statement: &Statement<'_>,
-        table: &TableSchema,
+        statement: &PlannedStatement<'_>,
+        table: &SourceTable,
         tenancy: Tenancy,
         foreign: &ForeignParts,
     ) {
@@ -173,7 +173,7 @@ impl TargetChange {
     }
 
     /// A column that the statement adds is not the job's until the job has added it.
-    pub(super) fn foreign_parts(&self, table: &TableSchema, attempt: &Attempt) -> ForeignParts {
+    pub(super) fn foreign_parts(&self, table: &SourceTable, attempt: &Attempt) -> ForeignParts {
         let TableAlteration {
             before, after, current, ..
         } = &self.alteration;
@@ -202,7 +202,7 @@ impl TargetChange {
     pub(super) fn reconcile(
         &mut self,
         draft: &Draft<'_>,
-        table: &mut TableSchema,
+        table: &mut SourceTable,
         tenancy: Tenancy,
         others: &[Writer],
         attempt: &Attempt,
@@ -289,7 +289,7 @@ impl TargetChange {
 
     /// Whether an earlier owner or an operator has already made the change (docs/algorithms/ddl.md#takeover). Stops if an earlier owner
     /// began it, and the table has neither the old nor the new definition.
-    pub(super) fn is_done(&self, statement: &Statement<'_>) -> Planned<bool> {
+    pub(super) fn is_done(&self, statement: &PlannedStatement<'_>) -> Planned<bool> {
         let attempt = &statement.attempt;
         if *attempt == Attempt::None || self.is_reconciled {
             return Ok(false);
@@ -305,7 +305,7 @@ impl TargetChange {
             None
         };
         match verdict(attempt, &definition_hash(current), has_effect) {
-            TakeoverDecision::Unclear => Err(Cause::new(&statement.ddl)
+            TakeoverDecision::Unclear => Err(CitedStatement::new(&statement.ddl)
                 .unexpected_definition(table, &differences(change.after, current), change.after)
                 .into()),
             decision => Ok(decision == TakeoverDecision::Done),
@@ -356,7 +356,7 @@ impl TargetChange {
 
     /// Adds the steps of the first alternative that the server has not refused. Returns false, and adds none, if `may_replace` and only
     /// a staging table is left.
-    pub(super) fn add_steps(mut self, draft: &mut Draft<'_>, cause: Cause, may_replace: bool) -> Planned<bool> {
+    pub(super) fn add_steps(mut self, draft: &mut Draft<'_>, cause: CitedStatement, may_replace: bool) -> Planned<bool> {
         let table = self.alteration.table.clone();
         let mut refusals = draft.refusals(&table);
         let mut swaps = self.has_rebuilt_table();

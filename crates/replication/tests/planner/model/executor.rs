@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use peer_replication::ddl::takeover::{Attempt, JournalEntry};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode, Remedy};
 use peer_replication::ids::JobId;
-use peer_replication::planner::{Event, Halt, Notice, Question, Refusal, Step, TargetFacts, TargetSettings, plan};
+use peer_replication::planner::{Halt, Notice, PlannerEvent, Question, Refusal, Step, TargetFacts, TargetSettings, plan};
 use peer_replication::stream::Progress;
 use peer_schema::definition::sql_mode;
 use peer_schema::sql::name::TableName;
@@ -75,7 +75,7 @@ impl Target {
         &mut self.record(job).progress
     }
 
-    pub fn run<E: Event>(
+    pub fn run<E: PlannerEvent>(
         &mut self,
         settings: &TargetSettings,
         event: &E,

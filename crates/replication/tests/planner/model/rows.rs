@@ -3,7 +3,7 @@
 use peer_replication::contract::SurplusRows;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode, Remedy};
 use peer_replication::planner::{ProtectedRows, RepairLimits};
-use peer_schema::table::{RowKind, TableSchema};
+use peer_schema::table::{RowKind, SourceTable};
 
 use super::super::scenario::Row;
 use super::condition::{contains, matches_filter};
@@ -11,7 +11,7 @@ use super::database::Table;
 use super::executor::{Interruption, refusal};
 
 /// Returns the target's columns and values for a source row; `None` if the rule excludes it.
-fn project(source: &TableSchema, row: &Row) -> Option<Vec<(String, Option<i64>)>> {
+fn project(source: &SourceTable, row: &Row) -> Option<Vec<(String, Option<i64>)>> {
     let map = source.map.as_deref();
     if map
         .and_then(|map| map.filter.as_ref())
@@ -52,7 +52,7 @@ fn upsert(table: &mut Table, row: &Row, values: &[(String, Option<i64>)]) -> Res
 
 /// Applies a change from the log. In a table that `is_stale`, a missing or existing row is no conflict.
 pub fn apply(
-    source: &TableSchema,
+    source: &SourceTable,
     table: &mut Table,
     (before, after): (Option<&Row>, Option<&Row>),
     is_stale: bool,
@@ -80,7 +80,7 @@ pub fn apply(
     Ok(())
 }
 
-fn remove(source: &TableSchema, table: &mut Table, position: usize) {
+fn remove(source: &SourceTable, table: &mut Table, position: usize) {
     match source.transforms().deleted_at() {
         Some(column) => drop(table.rows[position].insert(column.to_owned(), 1)),
         None => drop(table.rows.remove(position)),
@@ -88,7 +88,7 @@ fn remove(source: &TableSchema, table: &mut Table, position: usize) {
 }
 
 /// Copies all rows, or resynchronizes the table within `limits`.
-pub fn copy(source: &TableSchema, rows: &[Row], table: &mut Table, limits: Option<&RepairLimits>) -> Result<(), Interruption> {
+pub fn copy(source: &SourceTable, rows: &[Row], table: &mut Table, limits: Option<&RepairLimits>) -> Result<(), Interruption> {
     let selected: Vec<_> = rows.iter().filter_map(|row| Some((row, project(source, row)?))).collect();
     let Some(limits) = limits else {
         for (_, values) in &selected {

@@ -19,7 +19,7 @@ use peer_replication::stream::{
     CopyPlan, Ddl, NewPosition, Position, Progress, Replacement, ScopeChange, TransactionId, TransactionSet,
 };
 use peer_schema::definition::ServerVersion;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, SourceTable};
 
 use super::super::scenario::Setup;
 use super::executor::{Interruption, Target, refusal};
@@ -116,7 +116,7 @@ impl Sink {
         }
     }
 
-    fn current_tables(&self, source: &Source) -> Vec<TableSchema> {
+    fn current_tables(&self, source: &Source) -> Vec<SourceTable> {
         source
             .database
             .tables
@@ -168,8 +168,8 @@ impl Sink {
             tables
         } else {
             // The tables keep their definitions, so that the backlog still applies to them.
-            let is_affected = |table: &&TableSchema| progress.scope.as_ref().unwrap().may_copy_again(&scope, &table.name);
-            let remapped = |table: &TableSchema| with_map(table.clone(), &scope.selector(), &[]).unwrap();
+            let is_affected = |table: &&SourceTable| progress.scope.as_ref().unwrap().may_copy_again(&scope, &table.name);
+            let remapped = |table: &SourceTable| with_map(table.clone(), &scope.selector(), &[]).unwrap();
             progress.tables.iter().filter(is_affected).map(remapped).collect()
         };
         change.copied = tables
@@ -308,7 +308,7 @@ impl Sink {
                 .is_compared()
                 .then(|| target.run(&self.settings, &event, &mut TargetFacts::default()))
                 .transpose()?;
-            let on_target = table.on_target().into_owned();
+            let on_target = table.on_target();
             let written = target
                 .database
                 .table(&on_target.name)

@@ -9,7 +9,7 @@ use peer_replication::stream::{
 };
 use peer_schema::definition::ChangeIntent;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{TableSchema, reshape};
+use peer_schema::table::SourceTable;
 
 use super::super::scenario::{Row, Statement};
 use super::database::{Database, define, qualified, session};
@@ -82,9 +82,9 @@ impl Source {
     }
 
     /// Returns a table as it is now, under the job's rule.
-    pub fn look_up(&self, name: &TableName, wanted: &TableSelector) -> Option<TableSchema> {
+    pub fn look_up(&self, name: &TableName, wanted: &TableSelector) -> Option<SourceTable> {
         wanted.choice(name)?;
-        let table = TableSchema::defined(name.clone(), self.database.tables.get(name)?.definition.clone());
+        let table = SourceTable::defined(name.clone(), self.database.tables.get(name)?.definition.clone());
         Some(with_map(table, wanted, &[]).unwrap())
     }
 
@@ -146,13 +146,13 @@ impl Source {
                     } else {
                         None
                     };
-                    defined = Some(reshape::renamed(&ghost.definition, table));
+                    defined = Some(ghost.definition.renamed(table));
                     continue;
                 }
                 DdlStep::Create { table, like, .. }
                 | DdlStep::Catalog(CatalogChange::GhostCreated { ghost: table, like, .. }) => {
                     if let Some(model) = like {
-                        defined = Some(TableSchema::defined(
+                        defined = Some(SourceTable::defined(
                             table.clone(),
                             known(model).unwrap().definition.create_like(&table.table),
                         ));
@@ -167,7 +167,7 @@ impl Source {
                 _ => continue,
             };
             let (definition, intent) = define(sql, name, before.map(|table| &*table.definition)).unwrap();
-            defined = Some(TableSchema::defined(name.clone(), definition));
+            defined = Some(SourceTable::defined(name.clone(), definition));
             ddl.intent = intent;
         }
         ddl.resolution = Some(DdlResolution::Known(defined.map(Box::new)));

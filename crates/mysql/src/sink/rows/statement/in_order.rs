@@ -360,14 +360,14 @@ mod tests {
     use peer_replication::apply::GroupTable;
     use peer_schema::fixtures::table_of;
     use peer_schema::row::RowLayout;
-    use peer_schema::table::{SchemaId, TableSchema};
+    use peer_schema::table::{SchemaId, TargetTable};
 
     use super::*;
 
     /// `c0 TINYINT KEY, c1 JSON, c2 DATETIME`.
-    fn table() -> TableSchema {
+    fn table() -> TargetTable {
         let int = ColumnKind::TINYINT_UNSIGNED;
-        table_of(vec![int, ColumnKind::Json, ColumnKind::DateTime { fsp: 0 }], 1)
+        table_of(vec![int, ColumnKind::Json, ColumnKind::DateTime { fsp: 0 }], 1).into()
     }
 
     fn sql(before: [Option<&[u8]>; 3], present: u8, after: Option<[Option<&[u8]>; 3]>) -> Vec<String> {

@@ -6,7 +6,7 @@
 
 use peer_schema::definition::{ChangeIntent, TableChange, TableDefinition};
 use peer_schema::sql::name::{TableName, is_same_name};
-use peer_schema::table::TableSchema;
+use peer_schema::table::TargetTable;
 
 use crate::error::Error;
 use crate::session::Session;
@@ -23,7 +23,7 @@ pub(super) async fn retry_create(
     session: &mut Session,
     name: &TableName,
     wanted: &TableDefinition,
-    made: &[TableSchema],
+    made: &[TargetTable],
     refusal: Error,
 ) -> Result<(), Error> {
     if refusal.server_code() != Some(INCOMPATIBLE) {

@@ -5,7 +5,7 @@ mod foreign_charsets;
 use peer_schema::definition::TableDefinition;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::TargetTable;
 use peer_schema::table::target_table::staging_name;
 use tracing::warn;
 
@@ -18,7 +18,7 @@ use crate::sink::tables::ddl_session::{self, CHECK_NAME_TAKEN};
 const SCHEMA_DENIED: u16 = 1044;
 
 /// Creates an empty target table. `present` lists the existing tables, which may be its foreign key parents or children.
-pub(crate) async fn create_table(session: &mut Session, table: &TableSchema, present: &[TableSchema]) -> Result<(), Error> {
+pub(crate) async fn create_table(session: &mut Session, table: &TargetTable, present: &[TargetTable]) -> Result<(), Error> {
     // If a parent table has a staging table, reference the staging table, because the live parent may still have an older
     // definition.
     let staged =
