@@ -47,7 +47,6 @@ struct Subscription {
 
 /// What comes over the stream.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "nearly every value is an item")]
 enum Received {
     Item(Item),
     Failed(ErrorReport),

@@ -19,7 +19,8 @@
 //!
 //! 1. [`sql`] splits statements into tokens, and knows names and character sets.
 //! 2. [`definition`] applies `CREATE TABLE` and `ALTER TABLE`, compares definitions, and translates them for another server.
-//! 3. [`table`] describes how a table's rows are laid out, and how the table is mapped to a target.
+//! 3. [`table`] describes how a table's rows are laid out, and how a [`table::SourceTable`] is mapped to a
+//!    [`table::TargetTable`].
 //! 4. [`row`] reads rows in their binary log encoding, without copying them.
 //! 5. [`json`] reads and changes MySQL's binary JSON.
 //! 6. [`filter`] evaluates a `WHERE` condition on a row, or reports that only the server can.

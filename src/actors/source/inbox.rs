@@ -26,7 +26,6 @@ pub(crate) struct Inbox {
 }
 
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "nearly every value is an item")]
 pub(crate) enum Piece {
     /// An item, or a part of a large transaction.
     Item {

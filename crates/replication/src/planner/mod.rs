@@ -1,6 +1,6 @@
 //! Decides what happens to a target table (docs/algorithms/planner.md).
 //!
-//! [`plan`] turns an [`PlannerEvent`] and the [`TargetFacts`] into a list of [`Step`]s. It starts without facts, and asks for those that it
+//! [`plan`] turns a [`PlannerEvent`] and the [`TargetFacts`] into a list of [`Step`]s. It starts without facts, and asks for those that it
 //! needs. The caller reads them, plans again, runs the steps in order, and commits the outcome.
 //!
 //! | Event | When |

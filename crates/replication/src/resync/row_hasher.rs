@@ -24,7 +24,7 @@ pub struct RowHasher {
 }
 
 impl RowHasher {
-    /// `table` is the result of `TableSchema::on_target`.
+    /// `table` has the target's columns.
     pub fn new(table: &TableSchema, salt: u64) -> Self {
         let columns = |is_wanted: &dyn Fn(usize) -> bool| (0..table.columns.len()).filter(|at| is_wanted(*at)).collect();
         let is_written = |at: usize| !table.columns[at].is_generated && table.is_compared(at);
