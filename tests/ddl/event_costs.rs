@@ -8,19 +8,14 @@ const JOB: &str = "costs";
 /// Anything that is done for each table adds at least this much, which is more than the statements that are sent on a timer.
 const TABLES: u64 = 200;
 
-/// The jobs' statements on the source and on the target, and the rows that they have examined on the target.
+/// The jobs' statements on the source and on the target, and the rows that have been read from their recorded definitions.
 fn counters(cluster: &TestCluster, target: Server) -> [u64; 3] {
-    let counted = [
-        (cluster.source, "count_star"),
-        (target, "count_star"),
-        (target, "sum_rows_examined"),
-    ];
-    counted.map(|(server, column)| {
-        let sql = format!(
-            "SELECT SUM({column}) FROM performance_schema.events_statements_summary_by_user_by_event_name WHERE user <> 'root'"
-        );
-        cluster.runtime.block_on(server.number(&sql))
-    })
+    const STATEMENTS: &str = "SELECT SUM(count_star) FROM performance_schema.events_statements_summary_by_user_by_event_name \
+                              WHERE user <> 'root'";
+    const DEFINITIONS: &str = "SELECT SUM(count_read) FROM performance_schema.table_io_waits_summary_by_table \
+                               WHERE object_name = 'table_definition'";
+    let queries = [(cluster.source, STATEMENTS), (target, STATEMENTS), (target, DEFINITIONS)];
+    queries.map(|(server, sql)| cluster.runtime.block_on(server.number(sql)))
 }
 
 fn await_table(cluster: &TestCluster, target: Server, table: &str) {
