@@ -746,3 +746,21 @@ fn p15_resync_of_another_table_approves_no_schema_change() {
     assert_eq!(cluster.status()["state"], "failed");
     assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 1);
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_existing_table_with_another_expression_stops_at_its_first_wrong_value() {
+    let create = |factor| format!("CREATE TABLE {{}}.t (id INT PRIMARY KEY, v CHAR(1), g INT AS (id * {factor}) STORED)");
+    let insert = "INSERT INTO {}.t (id, v) VALUES (1, 'a')";
+    let mut cluster = cluster_with("expression", &[&create(2), insert], "table = \"t\"");
+    cluster.on_target(&["CREATE DATABASE IF NOT EXISTS {}", &create(3)]);
+    cluster.cli(&["submit", &cluster.file()]);
+    cluster.await_failure("PEER2046");
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 0);
+
+    set_rule(&mut cluster, "table = \"t\"\nto = { plain_columns = [\"g\"] }");
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.job_command("restart");
+    assert_rows(&cluster, "1a");
+    assert_eq!(cluster.target_number("SELECT g FROM {}.t"), 2);
+}

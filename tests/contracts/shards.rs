@@ -177,28 +177,6 @@ fn p1_archive_keeps_its_foreign_key_when_the_parent_is_altered_and_renamed() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn p9_shard_with_another_expression_stops_at_its_first_wrong_value() {
-    let mut cluster = two_shards("expression", "v CHAR(1), g INT AS (id * 2) STORED", SHARDS);
-    cluster.start_job();
-    cluster.on_source(&[
-        "CREATE TABLE {}.s3 (id INT PRIMARY KEY, v CHAR(1), g INT AS (id * 3) STORED)",
-        "INSERT INTO {}.s3 (id, v) VALUES (21, 'c')",
-    ]);
-    cluster.await_failure("PEER2046");
-    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 2);
-
-    set_rule(
-        &mut cluster,
-        &SHARDS.replace("table = \"t\"", "table = \"t\", plain_columns = [\"g\"]"),
-    );
-    cluster.cli(&["submit", "--update", &cluster.file()]);
-    cluster.job_command("restart");
-    assert_rows(&cluster, "1a,11b,21c");
-    assert_eq!(cluster.target_number("SELECT SUM(g) FROM {}.t"), 2 + 22 + 63);
-}
-
-#[test]
-#[ignore = "needs MySQL"]
 fn shards_with_different_definitions_pass_the_check() {
     let cluster = two_shards("unlike", "v CHAR(1)", SHARDS);
     cluster.on_source(&["ALTER TABLE {}.s2 ADD n INT, ADD KEY (v)"]);
