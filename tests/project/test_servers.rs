@@ -1,14 +1,16 @@
-//! The servers that `scripts/mysql` starts: their defaults, and their isolation from each other.
+//! The servers that `scripts/mysql` and `scripts/kafka` start: their defaults, their start, and their isolation from each other.
 
 use std::collections::BTreeSet;
+use std::fs::Permissions;
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
 use mysql_async::prelude::Queryable;
 
-use crate::support::guard;
 use crate::support::servers::{self, servers};
+use crate::support::{broker, guard};
 
 /// At startup, MySQL and MariaDB delete every `#sql*` file in their `tmpdir`. If that directory is shared, the queries of a running
 /// MariaDB fail with error 6, or the server crashes.
@@ -35,6 +37,35 @@ async fn servers_have_the_vendors_default_collations() {
         let query = format!("SELECT @@collation_server = '{collation}'");
         assert_eq!(server.number(&query).await, 1, "{series} should default to {collation}");
     }
+}
+
+/// A process has no command line while it executes another program, as `setsid` does. This `java` executes itself many times, and
+/// then exits without having listened.
+#[test]
+#[ignore = "needs Kafka"]
+fn broker_that_never_answers_is_not_reported_as_started() {
+    broker::script(["install"].iter());
+    let folder = tempfile::tempdir().unwrap();
+    let java = folder.path().join("java");
+    let program = r#"#!/bin/sh
+        case $1 in -Dpeer.kafka=*) ;; *) exit 0 ;; esac
+        export ROUND=$((${ROUND:-0} + 1))
+        [ $ROUND -gt 3000 ] || exec "$0" "$1""#;
+    std::fs::write(&java, program).unwrap();
+    std::fs::set_permissions(&java, Permissions::from_mode(0o755)).unwrap();
+    let path = format!("{}:{}", folder.path().display(), std::env::var("PATH").unwrap());
+    let mut start = Command::new(guard::script("kafka"));
+    let output = start
+        .env("PATH", path)
+        .arg("start")
+        .arg(folder.path().join("broker"))
+        .output()
+        .unwrap();
+    assert!(!output.status.success(), "{output:?}");
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("exited or does not respond"),
+        "{output:?}"
+    );
 }
 
 fn reserve_ports(command: &mut Command, count: u16) -> u16 {
