@@ -15,13 +15,13 @@ use peer_replication::verify::{
 };
 use peer_schema::json::stored_text;
 use peer_schema::row::key::key_of;
-use peer_schema::row::{Key, Row, RowLayout, Value};
-use peer_schema::table::{Column, TableSchema};
+use peer_schema::row::{Key, Row, RowLayout};
+use peer_schema::table::TableSchema;
 
 use crate::error::Error;
 use crate::sink::conflicts::row_display;
-use crate::source::chunks::key_literal;
-use crate::verify::comparison::{ComparedSide, TableComparison};
+use crate::verify::comparison::key_text::key_text;
+use crate::verify::comparison::ranges::{ComparedSide, TableComparison};
 use crate::verify::export::{ExportedRow, ExportedValues};
 use crate::verify::row_repair::RepairSql;
 
@@ -344,24 +344,4 @@ fn rows_of(contents: &[String]) -> Result<Vec<Row>, FlowError> {
     let row = |hex: &String| HEXLOWER.decode(hex.as_bytes()).map(|bytes| Row(bytes.into()));
     let rows = contents.iter().map(row).collect::<Result<_, _>>();
     rows.map_err(|error| FlowError::out_of_order(error.to_string(), "rows in hex"))
-}
-
-/// Formats a key for display, such as `id=7, name='x'`.
-pub fn key_text(table: &TableSchema, key: &Key) -> String {
-    let columns = table.key.iter().flat_map(|key| &key.columns).map(|at| &table.columns[*at]);
-    let one = |(column, bytes): (&Column, &Vec<u8>)| {
-        let text = match Value::decode(&column.kind, bytes) {
-            Ok(Value::Text(text)) => row_display::decode_text(column, text)
-                .or_else(|| std::str::from_utf8(text).ok().map(Into::into))
-                .map(|text| format!("'{text}'")),
-            _ => None,
-        };
-        let literal = || {
-            let literal = key_literal::literal(&table.name, column, bytes).unwrap_or_default();
-            // Omit the `COLLATE` clause, which only the server needs.
-            literal.split(" COLLATE ").next().unwrap_or_default().to_owned()
-        };
-        format!("{}={}", column.name, text.unwrap_or_else(literal))
-    };
-    columns.zip(&key.0).map(one).collect::<Vec<_>>().join(", ")
 }
