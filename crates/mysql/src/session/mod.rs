@@ -57,6 +57,14 @@ const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// First words of the statements that change tables or schemas.
 const DEFINING: [&str; 5] = ["ALTER", "CREATE", "DROP", "RENAME", "TRUNCATE"];
 
+/// How many seconds a statement of a sink waits for a table's metadata lock. Other sessions queue behind it in the meantime.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LockTimeout {
+    Brief = 1,
+    /// The timeout with which the sink's sessions start.
+    Normal = 10,
+}
+
 pub struct Session {
     database: Box<Database>,
     driver: Arc<Mutex<Driver>>,
@@ -277,6 +285,12 @@ impl Session {
     /// statement affected.
     pub async fn execute(&mut self, sql: impl AsRef<str>) -> Result<u64, Error> {
         self.execute_shown_as(sql.as_ref(), Some(sql.as_ref())).await
+    }
+
+    pub(crate) async fn set_lock_timeout(&mut self, timeout: LockTimeout) -> Result<(), Error> {
+        self.execute(format!("SET SESSION lock_wait_timeout = {}", timeout as u8))
+            .await
+            .map(drop)
     }
 
     /// Like `execute`, but a command that prints its statements prints `shown` instead, such as the same without a password hash.

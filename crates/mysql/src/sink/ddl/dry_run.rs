@@ -28,7 +28,7 @@ use crate::connector::Database;
 use crate::error::Error;
 use crate::meta::meta_schema::MARK;
 use crate::schema::inspect;
-use crate::session::Session;
+use crate::session::{LockTimeout, Session};
 use crate::sink::ownership::meta::Meta;
 use crate::sink::rows::apply_session::ApplySession;
 use crate::sink::tables::{create, ddl_session};
@@ -96,7 +96,7 @@ impl<'a> Scratch<'a> {
         session.execute("ROLLBACK; SET SESSION autocommit = 1").await?;
         ddl_session::relax_checks(session).await?;
         // A backup may block DDL on the whole server for a long time, and the test has only seconds.
-        session.execute("SET SESSION lock_wait_timeout = 1").await?;
+        session.set_lock_timeout(LockTimeout::Brief).await?;
         let prefix = format!("{PREFIX}{}_", session.connection_id());
         let schema = shadow_schema(meta.schema());
         lock_schema(session, &schema).await?;

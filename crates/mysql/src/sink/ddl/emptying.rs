@@ -9,17 +9,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
 use crate::schema::base_table::write_lock;
+use crate::session::LockTimeout;
 use crate::sink::committer::Committer;
 
-/// Maximum time that `TRUNCATE` waits for its lock, in seconds, before the table is emptied row by row instead. Readers of the
-/// table are blocked during this wait.
-const TRUNCATE_WAIT_S: u32 = 1;
 /// Interval between attempts to truncate a table while it is being emptied row by row.
 const TRUNCATE_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of rows deleted per transaction when a table is emptied row by row. Estimated to take a second or two.
 const EMPTIED_ROWS: u64 = 20_000;
-/// The normal lock wait timeout of the session in seconds, as set by `SessionPurpose::WriteRows`.
-const LOCK_WAIT_S: u32 = 10;
 
 /// If another session is reading the table, the rows are deleted in fenced batches. Returns early if `stop` is cancelled.
 pub(super) async fn empty(name: &TableName, committer: &mut Committer, stop: &CancellationToken) -> Result<(), Error> {
@@ -48,10 +44,9 @@ pub(super) async fn empty(name: &TableName, committer: &mut Committer, stop: &Ca
 
 async fn truncate(quoted_table: &str, committer: &mut Committer) -> Result<(), Error> {
     let session = committer.session().await?.session();
-    let sql = format!("SET SESSION lock_wait_timeout = {TRUNCATE_WAIT_S}");
-    session.execute(sql).await?;
+    // The table's readers are blocked while `TRUNCATE` waits.
+    session.set_lock_timeout(LockTimeout::Brief).await?;
     let truncated = session.execute(format!("TRUNCATE TABLE {quoted_table}")).await;
-    let sql = format!("SET SESSION lock_wait_timeout = {LOCK_WAIT_S}");
-    session.execute(sql).await?;
+    session.set_lock_timeout(LockTimeout::Normal).await?;
     truncated.map(drop)
 }

@@ -16,13 +16,10 @@ use tracing::{info, warn};
 
 use crate::error::Error;
 use crate::schema::inspect;
-use crate::session::Session;
+use crate::session::{LockTimeout, Session};
 use crate::sink::ddl::staging;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::tables::{counters, create, ddl_session};
-
-/// For statements that can be tried again later. The stream waits while they are blocked.
-const SHORT_WAIT: &str = "SET SESSION lock_wait_timeout = 1";
 
 /// A table that is built next to a live table, with the definition that an `ALTER TABLE` would give the live one.
 #[derive(Debug)]
@@ -48,7 +45,7 @@ impl<'a> RebuiltTable<'a> {
     /// Creates the empty table without foreign keys, which could block others' changes to their parents. Returns the columns to copy;
     /// `None` if the server can alter the live table instantly, so that the new table is not needed.
     pub(super) async fn create(&self, session: &mut Session, meta: &Meta) -> Result<Option<Vec<String>>, Error> {
-        session.execute(SHORT_WAIT).await?;
+        session.set_lock_timeout(LockTimeout::Brief).await?;
         create::drop_table(session, meta, &self.name).await?;
         let sql = format!(
             "CREATE {REBUILD_COMMENT} TABLE {} LIKE {}",
@@ -164,7 +161,7 @@ impl<'a> RebuiltTable<'a> {
 /// Drops whatever a rebuild of the target table `live` has left, before or after its swap. It is safe to repeat.
 pub(super) async fn remove(session: &mut Session, meta: &Meta, live: &TableName) -> Result<(), Error> {
     if inspect::table_exists(session, &rebuilt_name(live)).await? {
-        session.execute(SHORT_WAIT).await?;
+        session.set_lock_timeout(LockTimeout::Brief).await?;
         return create::drop_table(session, meta, &rebuilt_name(live)).await;
     }
     staging::discard(session, meta, live, &replaced_name(live)).await

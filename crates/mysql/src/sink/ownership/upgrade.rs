@@ -22,8 +22,8 @@ use tracing::{debug, info, warn};
 use crate::error::Error;
 use crate::meta::meta_schema::{NO_SUCH_COLUMN, TARGET_KEY, TARGET_NAME, read_facts};
 use crate::schema::inspect;
-use crate::session::Session;
 use crate::session::session_settings::SessionPurpose;
+use crate::session::{LockTimeout, Session};
 use crate::sink::ownership::meta::{Meta, job_condition};
 use crate::sink::ownership::progress_store::{self, DEFINITIONS_BYTES_MAX};
 use crate::sink::ownership::registered_session;
@@ -56,9 +56,9 @@ async fn add_target_key(session: &mut Session, meta: &Meta) -> Result<(), Error>
          AS (LEFT(LOWER({TARGET_NAME}), 129)) STORED, ADD KEY ({TARGET_KEY})"
     );
     // The commits of other jobs would queue behind a waiting ALTER.
-    session.execute("SET SESSION lock_wait_timeout = 1").await?;
+    session.set_lock_timeout(LockTimeout::Brief).await?;
     let outcome = session.execute(sql).await;
-    session.execute("SET SESSION lock_wait_timeout = 10").await?;
+    session.set_lock_timeout(LockTimeout::Normal).await?;
     match outcome {
         Err(error) if !error.is_connection_gone() => {
             debug!(schema = meta.schema(), %error, "the definitions have no index by target table");

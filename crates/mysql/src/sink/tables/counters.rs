@@ -10,20 +10,17 @@ use tracing::{info, warn};
 
 use crate::error::Error;
 use crate::schema::inspect;
-use crate::session::Session;
+use crate::session::{LockTimeout, Session};
 
 /// Number of attempts to lock the table. Each attempt waits only one second, because other users of the target queue behind the
 /// lock request.
 const ATTEMPTS: u32 = 3;
-/// The lock wait timeout during an attempt to lock the table. `DEFAULT_WAIT` restores the normal timeout.
-const SHORT_WAIT: &str = "SET SESSION lock_wait_timeout = 1";
-const DEFAULT_WAIT: &str = "SET SESSION lock_wait_timeout = 10";
 
 /// Raises the table's `AUTO_INCREMENT` counter if it is too low; never lowers it. If other sessions keep the table locked, leaves
 /// the counter unchanged and logs what the operator should do.
 pub(crate) async fn raise(session: &mut Session, table: &TableName, next: u64) -> Result<(), Error> {
     let sql = format!("ALTER TABLE {} AUTO_INCREMENT = {next}", quote::table(table));
-    session.execute(SHORT_WAIT).await?;
+    session.set_lock_timeout(LockTimeout::Brief).await?;
     let mut tries = 0;
     loop {
         tries += 1;
@@ -37,7 +34,7 @@ pub(crate) async fn raise(session: &mut Session, table: &TableName, next: u64) -
             outcome => break outcome?,
         }
     }
-    session.execute(DEFAULT_WAIT).await.map(drop)
+    session.set_lock_timeout(LockTimeout::Normal).await
 }
 
 /// Like `raise`, but makes one attempt, which fails if the lock wait times out.
