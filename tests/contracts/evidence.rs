@@ -39,6 +39,15 @@ pub(super) fn assert_rows(cluster: &TestCluster, expected: &str) {
     );
 }
 
+/// Fails at once if the job catches up instead.
+pub(super) fn assert_stops(cluster: &TestCluster, code: &str) {
+    let executed = cluster.runtime.block_on(cluster.source.executed());
+    let status = cluster.await_status("the job stops, or is up to date", |status| {
+        status["failure"].is_object() || is_settled(status) && has_applied(status, &executed)
+    });
+    assert_eq!(status["failure"]["code"], code, "{status:#}");
+}
+
 fn target_columns(cluster: &TestCluster) -> String {
     let columns = "GROUP_CONCAT(column_name, IF(is_nullable = 'NO', '!', '') ORDER BY column_name)";
     cluster.text(

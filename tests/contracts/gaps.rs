@@ -1,7 +1,8 @@
 //! When a job may skip part of a table's changes (docs/algorithms/contracts.md#gaps).
 
-use super::evidence::{TABLE, assert_rows, cluster_with, set_rule};
+use super::evidence::{TABLE, assert_rows, assert_stops, cluster_with, set_rule};
 use crate::support::cluster::TestCluster;
+use crate::support::servers::{servers, start_series};
 
 /// The job does not understand this statement, and so looks the table up on the source.
 const UNKNOWN_ALTER: &str = "ALTER TABLE {}.t CONVERT TO CHARACTER SET DEFAULT";
@@ -92,6 +93,32 @@ fn p15_gap_or_staging_table_does_not_bypass_on_ddl() {
         cluster.run_suggested_commands();
         cluster.await_state("streaming");
     }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_resync_over_a_missed_drop_changes_nothing_until_it_is_approved() {
+    let source = start_series("8.0", "missed-drop", &[]);
+    let mut cluster = TestCluster::builder("misseddrop").source(source).one_peer().build();
+    cluster.job.sink = "on_ddl = { drop-table = \"skip\" }\n".into();
+    cluster.on_source(&["DROP TABLE IF EXISTS {}.t", TABLE, "INSERT INTO {}.t VALUES (1, 'a', 7)"]);
+    cluster.start_job();
+    assert_rows(&cluster, "1a");
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    cluster.on_source(&[
+        "DROP TABLE {}.t",
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, v CHAR(1))",
+        "INSERT INTO {}.t VALUES (1, 'b')",
+    ]);
+    cluster.purge_source_logs();
+    cluster.job_command("resume");
+    cluster.run_suggested_commands();
+
+    assert_stops(&cluster, "PEER1315");
+    assert_eq!(cluster.text(&servers().target, "SELECT CONCAT(id, v, n) FROM {}.t"), "1a7");
+    cluster.run_suggested_commands();
+    assert_rows(&cluster, "1b");
 }
 
 #[test]

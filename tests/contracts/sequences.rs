@@ -121,7 +121,12 @@ impl Testbed for RealServers {
         let rules = setup.rules(&self.cluster.schema.base).remove(0);
         self.cluster.job.extra = rules.iter().map(|rule| format!("[[tables]]\n{rule}")).join("");
         let guard = if setup.is_two_way { "loop = \"guard\"\n" } else { "" };
-        self.cluster.job.sink = format!("on_ddl = {}\n{guard}", setup.on_ddl);
+        let existing = if setup.syncs_existing_tables {
+            "existing_table = \"sync\"\n"
+        } else {
+            ""
+        };
+        self.cluster.job.sink = format!("on_ddl = {}\n{guard}{existing}", setup.on_ddl);
         let update = self.is_submitted.then_some("--update");
         self.cluster
             .cli(&["submit", &self.cluster.file()].into_iter().chain(update).collect_vec());
@@ -156,7 +161,9 @@ impl Testbed for RealServers {
     fn follow(&mut self, stop: &Stop) {
         self.cluster.on_target(&stop.sql.iter().map(String::as_str).collect_vec());
         let status = self.cluster.status();
-        for step in status["failure"]["action"]["continuation"].as_array().unwrap() {
+        let steps = status["failure"]["action"]["continuation"].as_array().unwrap();
+        // The operator has already submitted an edited job.
+        for step in steps.iter().filter(|step| step["verb"] != "submit") {
             let options = step["options"].as_array().unwrap().iter().filter_map(Value::as_str);
             let verb = step["verb"].as_str().unwrap();
             self.cluster

@@ -1,6 +1,6 @@
 //! What one shard may do to the rows of another.
 
-use super::evidence::{SHARDS, assert_rows, cluster_with, set_rule};
+use super::evidence::{SHARDS, assert_rows, assert_stops, cluster_with, set_rule};
 use crate::advice::printed_fix::PrintedFix;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{servers, start_series};
@@ -173,6 +173,42 @@ fn p1_archive_keeps_its_foreign_key_when_the_parent_is_altered_and_renamed() {
     assert_rows(&cluster, "1a,2b");
     let parent = "SELECT referenced_table_name FROM information_schema.referential_constraints WHERE constraint_schema = '{}'";
     assert_eq!(cluster.text(&servers().target, parent), cluster.text(&source, parent));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_shard_with_another_expression_stops_at_its_first_wrong_value() {
+    let mut cluster = two_shards("expression", "v CHAR(1), g INT AS (id * 2) STORED", SHARDS);
+    cluster.start_job();
+    cluster.on_source(&[
+        "CREATE TABLE {}.s3 (id INT PRIMARY KEY, v CHAR(1), g INT AS (id * 3) STORED)",
+        "INSERT INTO {}.s3 (id, v) VALUES (21, 'c')",
+    ]);
+    assert_stops(&cluster, "PEER2046");
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 2);
+
+    set_rule(
+        &mut cluster,
+        &SHARDS.replace("table = \"t\"", "table = \"t\", plain_columns = [\"g\"]"),
+    );
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.job_command("restart");
+    assert_rows(&cluster, "1a,11b,21c");
+    assert_eq!(cluster.target_number("SELECT SUM(g) FROM {}.t"), 2 + 22 + 63);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_shard_does_not_rename_its_column_onto_one_that_a_dropped_shard_has_left() {
+    let cluster = two_shards("leftover", "v CHAR(1), n INT DEFAULT 5", &format!("{LOW}\n{HIGH}"));
+    cluster.start_job();
+    cluster.on_source(&["ALTER TABLE {}.s1 RENAME COLUMN n TO m"]);
+    assert_rows(&cluster, "1a,11b");
+    cluster.on_source(&["DROP TABLE {}.s1", "ALTER TABLE {}.s2 RENAME COLUMN n TO m"]);
+    assert_stops(&cluster, "PEER1315");
+    PrintedFix::await_for(&cluster, "PEER1315").recover(&cluster);
+    assert_rows(&cluster, "11b");
+    assert_eq!(cluster.target_number("SELECT m FROM {}.t"), 5);
 }
 
 #[test]

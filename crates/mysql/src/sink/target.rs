@@ -144,9 +144,9 @@ impl Target {
     }
 
     /// Commits a change to the set of replicated tables. Nothing may be in flight.
-    pub(super) async fn change_scope(&mut self, change: &ScopeChange) -> Result<Seq, Error> {
+    pub(super) async fn change_scope(&mut self, change: &ScopeChange, restarts: u64) -> Result<Seq, Error> {
         self.online_changes().remove_all().await?;
-        table_set::update(change, &mut self.committer, &mut self.tables).await
+        table_set::update(change, restarts, &mut self.committer, &mut self.tables).await
     }
 
     pub fn queue(&self) -> &CommitQueue {

@@ -3,10 +3,11 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use peer_schema::definition::compare::has_other_expression;
 use peer_schema::row::auto_increment::counter_column;
 use peer_schema::row::{Change, Row, RowError, RowLayout};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TargetTable};
+use peer_schema::table::{Column, SchemaId, TargetTable};
 
 /// A table's definition and row layout, as groups need them. Shared and immutable.
 #[derive(Debug)]
@@ -112,7 +113,14 @@ impl GroupTables {
             let schema = &self.all[id].schema;
             let is_one = |other: &&SchemaId| {
                 let other = &self.all[*other].schema;
-                other.columns == schema.columns && other.key == schema.key && other.roles == schema.roles
+                // A change is checked against the expressions of its representative.
+                let is_computed_alike = |column: &Column| {
+                    !column.is_generated || !has_other_expression(&schema.definition, &other.definition, &column.name)
+                };
+                other.columns == schema.columns
+                    && other.key == schema.key
+                    && other.roles == schema.roles
+                    && schema.columns.iter().all(is_computed_alike)
             };
             match ids.range(..id).find(is_one) {
                 Some(one) => self.ones.insert(*id, *one),

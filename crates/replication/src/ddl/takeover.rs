@@ -89,12 +89,35 @@ pub enum Attempt {
     },
 }
 
-/// A schema change that was started but not marked as done.
+/// A schema change that was started but not marked as done, or a resynchronization that waits for an approval.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalEntry {
+    /// Empty for a resynchronization.
     pub gtid: String,
     pub statement: Redactable,
     pub attempt: Attempt,
+}
+
+impl JournalEntry {
+    /// `request` is the version of the job that asks for the resynchronization.
+    pub(crate) fn of_resync(request: u64, restarts: u64) -> Self {
+        Self {
+            gtid: String::new(),
+            statement: "".into(),
+            attempt: Attempt::Asked {
+                reasons: vec![(ApprovalReason::Plan, restarts)],
+                before: request.to_string(),
+            },
+        }
+    }
+
+    pub(crate) fn is_of_statement(&self) -> bool {
+        !self.gtid.is_empty()
+    }
+
+    pub(crate) fn is_of_resync(&self, request: u64) -> bool {
+        !self.is_of_statement() && matches!(&self.attempt, Attempt::Asked { before, .. } if *before == request.to_string())
+    }
 }
 
 impl Attempt {

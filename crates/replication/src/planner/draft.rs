@@ -9,6 +9,7 @@ use peer_schema::table::SourceTable;
 use peer_schema::table::reshape::name_after;
 
 use crate::contract::RowSet;
+use crate::ddl::takeover::JournalEntry;
 use crate::diagnostic::redactable::Redactable;
 use crate::diagnostic::{Diagnostic, ErrorCode};
 use crate::ids::JobId;
@@ -76,6 +77,10 @@ impl PendingTable {
 }
 
 impl<'a> Draft<'a> {
+    pub(super) fn journal(&self) -> Planned<Option<&JournalEntry>> {
+        Ok(self.facts.journal.as_ref().ok_or(Question::Journal)?.as_ref())
+    }
+
     /// Appends a step, unless it would change a table that the job may not write to.
     pub(super) fn push(&mut self, step: Step) -> Planned<()> {
         for table in step.tables() {

@@ -5,7 +5,7 @@
 //!
 //! | Event | When |
 //! |---|---|
-//! | [`TableSetChange`] | The job starts, is updated, or is told to resynchronize |
+//! | [`TableSetChange`] | The job starts or is updated, or an operator runs `peer resync` |
 //! | [`SchemaChange`], [`RebuildStart`] | The source runs a statement, or begins an online schema change |
 //! | [`Clearing`], [`StagingStart`], [`CopyRestart`], [`StagingEnd`] | A table's copy begins, begins again, or ends |
 //! | [`RowComparison`], [`KeyCollision`], [`ContractReview`] | Another part of the job needs to know a table's writers |

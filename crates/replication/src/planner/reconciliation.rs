@@ -323,7 +323,11 @@ impl<'a> Reconciliation<'a> {
             generated: wanted.generated.clone(),
             ..own.clone()
         };
-        let is_recomputed = column_likeness(own, &with_expression) == Likeness::Different;
+        // A stored column keeps its values when it becomes an ordinary one.
+        let becomes_plain = self.tenancy.occupancy == Occupancy::Shards
+            && own.generated.as_ref().is_some_and(|generated| generated.is_stored)
+            && others.iter().chain([&wanted]).all(|column| column.generated.is_none());
+        let is_recomputed = !becomes_plain && column_likeness(own, &with_expression) == Likeness::Different;
         if (is_converted || is_recomputed) && !(is_redefined && self.applies(TableEvent::ConvertColumn)) {
             let shard = self
                 .shards

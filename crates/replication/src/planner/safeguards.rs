@@ -1,6 +1,6 @@
 //! Finds what a change would discard although the source cannot restore it, and words the stops that protect such data.
 
-use peer_schema::definition::{ServerVersion, TableChange, TableDefinition, sql_mode, unportable_columns};
+use peer_schema::definition::{ColumnDefinition, ServerVersion, TableChange, TableDefinition, sql_mode, unportable_columns};
 use peer_schema::filter::RowFilter;
 use peer_schema::quote;
 use peer_schema::sql::name::{TableName, has_name};
@@ -169,16 +169,7 @@ pub(super) fn column_conflict(
             Err(question) => return question,
         }
     } else if table.contract().history().retired_columns.contains(&conflict.current.name) {
-        let mut kept = conflict.current.clone();
-        while current.column(&kept.name).is_some() {
-            kept.name.push_str("_old");
-        }
-        Action::sql(format!(
-            "ALTER TABLE {} CHANGE {} {}",
-            quote::table(name),
-            quote::identifier(&conflict.current.name),
-            kept.sql(&current.collation, current.server.family)
-        ))
+        rename_aside(name, current, &conflict.current)
     } else {
         Action::sql(format!("ALTER TABLE {} MODIFY {wanted}", quote::table(name)))
             .note("This converts the values of all rows. First correct those that do not fit.")
@@ -195,6 +186,42 @@ pub(super) fn column_conflict(
         fix,
     )
     .into()
+}
+
+/// Returns the fix that frees the name of a column, and keeps its values.
+fn rename_aside(table: &TableName, current: &TableDefinition, column: &ColumnDefinition) -> Action {
+    let mut kept = column.clone();
+    while current.column(&kept.name).is_some() {
+        kept.name.push_str("_old");
+    }
+    Action::sql(format!(
+        "ALTER TABLE {} CHANGE {} {}",
+        quote::table(table),
+        quote::identifier(&column.name),
+        kept.sql(&current.collation, current.server.family)
+    ))
+}
+
+/// Stops if `change` has yet to rename a column, and the new name belongs to a column that only the target has. `current` is the real
+/// definition.
+pub(super) fn require_free_names(table: &TableName, current: &TableDefinition, change: TableChange<'_>) -> Planned<()> {
+    let taken = change.intent.renamed_columns.iter().find_map(|(old, new)| {
+        let is_due = current.column(old).is_some() && change.after.column(old).is_none();
+        Some((
+            old,
+            current
+                .column(new)
+                .filter(|_| is_due && change.before.column(new).is_none())?,
+        ))
+    });
+    let Some((old, taken)) = taken else { return Ok(()) };
+    Err(unsuitable(
+        table,
+        format!("column `{}`, which only the target has", taken.name),
+        format!("no such column, because the source has given that name to `{old}`"),
+        rename_aside(table, current, taken),
+    )
+    .into())
 }
 
 /// Stops if `change` would damage a unique key that only the target has. `current` is the real definition.

@@ -12,12 +12,13 @@ use peer_schema::table::{ResyncCommand, RowProvenance, SourceTable, TableState};
 use crate::contract::{SurplusRows, surplus_rows};
 use crate::copy::deferred_indexes;
 use crate::ddl::DdlAction;
-use crate::diagnostic::{Action, Diagnostic, ErrorCode};
+use crate::ddl::takeover::{ApprovalReason, JournalEntry};
+use crate::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use crate::job::backlog::UpdateGap;
 use crate::planner::admission::{self, TableAdmission};
 use crate::planner::copy_events::AbandonedStaging;
 use crate::planner::draft::{Draft, PlannerEvent};
-use crate::planner::plan::{Planned, TargetSettings, gather};
+use crate::planner::plan::{Halt, Planned, TargetSettings, gather};
 use crate::planner::resync::{self, CopyStart};
 use crate::planner::safeguards::at_risk_in_gap;
 use crate::planner::step::Step;
@@ -35,6 +36,8 @@ pub struct TableSetChange {
     known: HashMap<TableName, usize>,
     /// `None` at the first start.
     update: Option<ScopeChange>,
+    /// See `DdlRequest::restarts`.
+    restarts: u64,
     /// The job's tables after the change, beginning with those that it does not affect.
     tables: Vec<SourceTable>,
     index: TargetIndex,
@@ -67,7 +70,7 @@ impl TableSetChange {
 
     /// # Errors
     /// A rule needs a column whose addition `on_ddl` skips.
-    pub fn update(settings: &TargetSettings, before: Progress, change: &ScopeChange) -> Result<Self, Diagnostic> {
+    pub fn update(settings: &TargetSettings, before: Progress, change: &ScopeChange, restarts: u64) -> Result<Self, Diagnostic> {
         let change = with_contracts(settings, &before, change)?;
         let mut tables: Vec<SourceTable> = before
             .tables
@@ -82,7 +85,10 @@ impl TableSetChange {
             ..CopyRow::started(by.table.name.clone(), by.rows_estimate)
         });
         let rows = rows.collect();
-        Ok(Self::new(before, Some(change), tables, first_affected, rows))
+        Ok(Self {
+            restarts,
+            ..Self::new(before, Some(change), tables, first_affected, rows)
+        })
     }
 
     fn new(
@@ -98,6 +104,7 @@ impl TableSetChange {
             index: TargetIndex::new(&tables),
             before,
             update,
+            restarts: 0,
             tables,
             first_affected,
             next: None,
@@ -171,6 +178,9 @@ impl TableSetChange {
     fn check(&self, draft: &mut Draft<'_>) -> Planned<()> {
         let tables = self.affected_tables();
         if let Some(change) = &self.update {
+            if change.restart.is_some() && tables.iter().any(|table| self.known(&table.name).is_some()) {
+                require_approved_gap(draft, change, self.restarts)?;
+            }
             gather(UpdateGap::all(change, &self.before).iter().map(|gap| {
                 match at_risk_in_gap(draft, &self.before.tables, &gap.known.name, Some(gap.present))? {
                     Some(at_risk) => Err(gap.error(&at_risk).into()),
@@ -290,13 +300,6 @@ impl TableSetChange {
         if is_requested {
             table.amend_contract(|history| history.confirm(draft.settings.existing_rows.may_have_missed_truncate));
         }
-        // The skipped part of the log may have a `DROP` whose rows `on_ddl` keeps, and a new table with the same name.
-        let keeps_dropped_tables = [DdlKind::DropTable, DdlKind::DropDatabase]
-            .map(|kind| draft.settings.on_ddl.action(kind))
-            .contains(&DdlAction::Skip);
-        if keeps_dropped_tables && self.update.as_ref().is_some_and(|change| change.restart.is_some()) {
-            table.amend_contract(|history| history.provenance = history.provenance.max(RowProvenance::Unconfirmed));
-        }
         let start = resync::prepare(draft, Some(known), table, others)?;
         table.state.resync_command = Some(if is_requested {
             ResyncCommand::Explicit
@@ -315,6 +318,32 @@ impl PlannerEvent for TableSetChange {
             None => self.check(draft).map(|()| PreparedTable(None)),
             Some(position) => Ok(PreparedTable(Some(self.prepare(draft, position)?))),
         }
+    }
+}
+
+/// Pauses a resynchronization that skips a part of the log, if `on_ddl` keeps dropped tables. Nothing shows whether a table is still
+/// the one that the job knows, and the rows of a new one would overwrite those of the old.
+fn require_approved_gap(draft: &Draft<'_>, change: &ScopeChange, restarts: u64) -> Planned<()> {
+    let actions = [DdlKind::DropTable, DdlKind::DropDatabase].map(|kind| draft.settings.on_ddl.action(kind));
+    if !actions.contains(&DdlAction::Skip) {
+        return Ok(());
+    }
+    let diagnostic = Diagnostic::new(
+        ErrorCode::Unsuitable,
+        "the resynchronization",
+        "a skipped part of the log, in which the source may have dropped a table and created it again",
+        "no such table, because `on_ddl` keeps the rows of dropped tables",
+        Action::from(Remedy::Approve)
+            .note("First save any such table on the target, because the job makes it equal to the new one."),
+    );
+    let request = change.scope.resync_version();
+    match draft.journal()?.filter(|entry| entry.is_of_resync(request)) {
+        Some(entry) if entry.attempt.is_approved(ApprovalReason::Plan, restarts) => Ok(()),
+        Some(_) => Err(diagnostic.into()),
+        None => Err(Halt::Pause {
+            diagnostic: Box::new(diagnostic),
+            entry: JournalEntry::of_resync(request, restarts),
+        }),
     }
 }
 

@@ -97,13 +97,18 @@ fn random_sequences_lose_nothing_and_reach_no_dead_end() {
 }
 
 #[test]
-fn resync_over_a_missed_drop_keeps_the_rows_that_on_ddl_protects() {
+fn resync_over_a_missed_drop_stops_before_its_first_step() {
     let setup = Setup {
         on_ddl: "{ drop-table = \"skip\" }",
         ..Setup::all().remove(0)
     };
     let actions = [Action::Lag, Action::Drop, Action::Create, Action::LoseBacklog];
-    assert_eq!(simulate(&setup, &actions, Crashes::Never), None);
+    let mut world = World::new(Crashes::Never);
+    scenario::run(&mut world, &setup, &actions).unwrap();
+    let history = world.history();
+    let after_gap = history.split_once("the log is purged").unwrap().1;
+    let next = after_gap.lines().nth(1).unwrap();
+    assert!(next.contains("`on_ddl` keeps the rows of dropped tables"), "{history}");
 }
 
 #[test]

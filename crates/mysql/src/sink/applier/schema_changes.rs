@@ -122,7 +122,8 @@ pub(super) async fn change_scope(pipeline: &mut ApplyPipeline<'_>, change: &Scop
     };
     build_indexes(pipeline, &is_needed).await?;
     pipeline.meter().set_activity(Some("preparing the tables".into()));
-    let seq = pipeline.target().change_scope(change).await?;
+    let restarts = pipeline.job().restarts;
+    let seq = pipeline.target().change_scope(change, restarts).await?;
     pipeline.meter().set_activity(None);
     pipeline
         .meter()

@@ -13,7 +13,7 @@ use peer_replication::copy::ChunkSize;
 use peer_replication::ddl::rebuild::{RunningChange, ghost_hash};
 use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::planner::{DdlRequest, RebuildStart, plan};
+use peer_replication::planner::{DdlRequest, RebuildStart, SchemaChange, plan};
 use peer_replication::stream::{Ddl, DdlStep, Progress, ProgressEdit, RebuildPhase, TableRebuild};
 use peer_schema::row::{Change, Key};
 use peer_schema::sql::name::TableName;
@@ -191,7 +191,15 @@ impl<'a> OnlineChanges<'a> {
         request: &DdlRequest,
     ) -> Result<Option<&'static str>, Error> {
         let planning = runner.run(self.committer, |settings, progress, facts| {
-            plan(settings, &RebuildStart { progress, swap, request }, facts)
+            plan(
+                settings,
+                &RebuildStart(SchemaChange {
+                    progress,
+                    ddl: swap,
+                    request,
+                }),
+                facts,
+            )
         });
         let alteration = match planning.await? {
             Ok(alteration) => alteration,

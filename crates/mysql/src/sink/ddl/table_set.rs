@@ -52,9 +52,15 @@ pub(crate) async fn start(
 }
 
 /// Prepares the tables, then commits the change, which is the last item of the current stream.
-pub(crate) async fn update(scope: &ScopeChange, committer: &mut Committer, registry: &mut TargetTables) -> Result<Seq, Error> {
+pub(crate) async fn update(
+    scope: &ScopeChange,
+    restarts: u64,
+    committer: &mut Committer,
+    registry: &mut TargetTables,
+) -> Result<Seq, Error> {
     let settings = registry.settings(committer.owner());
-    let mut change = TableSetChange::update(&settings, committer.committed().get().clone(), scope).map_err(Error::stopped)?;
+    let mut change =
+        TableSetChange::update(&settings, committer.committed().get().clone(), scope, restarts).map_err(Error::stopped)?;
     let names: Vec<TableName> = committer
         .committed()
         .get()

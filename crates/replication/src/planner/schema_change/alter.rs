@@ -134,6 +134,9 @@ pub(super) fn assess(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, st
         &assessment.foreign,
         alteration.change(),
     )?;
+    if !before.state.is_staged {
+        safeguards::require_free_names(&alteration.table, &alteration.current, alteration.change())?;
+    }
     if matches!(step, DdlStep::Swap { .. }) {
         change.consider_rebuild(statement, before, tenancy, &assessment.foreign);
     }

@@ -71,31 +71,28 @@ impl PlannerEvent for SchemaChange<'_> {
     }
 }
 
-/// An online schema change is running, and is expected to end with `swap`. The outcome is the change for which the target can rebuild
+/// An online schema change is running, and is expected to end with this swap. The outcome is the change for which the target can rebuild
 /// the table in advance, or the reason why it cannot.
 #[derive(Debug)]
-pub struct RebuildStart<'a> {
-    pub progress: &'a Progress,
-    pub swap: &'a Ddl,
-    pub request: &'a DdlRequest,
-}
+pub struct RebuildStart<'a>(pub SchemaChange<'a>);
 
 impl PlannerEvent for RebuildStart<'_> {
     type Outcome = Result<TableAlteration, &'static str>;
 
     fn draft(&self, draft: &mut Draft<'_>) -> Planned<Self::Outcome> {
-        if draft.settings.on_ddl.action(self.swap.kind) != DdlAction::Apply {
+        let Self(swap) = self;
+        if draft.settings.on_ddl.action(swap.ddl.kind) != DdlAction::Apply {
             return Ok(Err("`on_ddl` skips the change, or pauses the job at it"));
         }
-        if journal(draft)?.is_some() {
+        if draft.journal()?.is_some_and(JournalEntry::is_of_statement) {
             return Ok(Err("a schema change has been interrupted"));
         }
         // Assume that the tool omits no row. If it does, the table is resynchronized after the swap.
         let request = DdlRequest {
             counted_rows: Some(0),
-            ..self.request.clone()
+            ..swap.request.clone()
         };
-        let mut statement = PlannedStatement::new(draft.settings, &request, self.progress, self.swap);
+        let mut statement = PlannedStatement::new(draft.settings, &request, swap.progress, swap.ddl);
         statement.ddl.ghost_rows = Some(0);
         refresh_contracts(draft, &mut statement)?;
         Ok(match alter::assess(draft, &statement, &statement.ddl.steps[0])?.change {
@@ -103,10 +100,6 @@ impl PlannerEvent for RebuildStart<'_> {
             None => Err("the table needs a new copy, or already has the new definition"),
         })
     }
-}
-
-fn journal<'a>(draft: &Draft<'a>) -> Planned<Option<&'a JournalEntry>> {
-    Ok(draft.facts.journal.as_ref().ok_or(Question::Journal)?.as_ref())
 }
 
 fn journal_entry(ddl: &Ddl, attempt: Attempt) -> JournalEntry {
@@ -118,7 +111,7 @@ fn journal_entry(ddl: &Ddl, attempt: Attempt) -> JournalEntry {
 }
 
 fn earlier_attempt(draft: &Draft<'_>, progress: &Progress, ddl: &Ddl) -> Planned<Attempt> {
-    match journal(draft)? {
+    match draft.journal()?.filter(|entry| entry.is_of_statement()) {
         Some(entry) if entry.gtid == ddl.gtid.to_string() => Ok(entry.attempt.clone()),
         // The progress includes an unfinished statement if its table was copied again in the meantime.
         Some(entry) if !entry.gtid.parse().is_ok_and(|gtid| progress.executed.contains(&gtid)) => Err(Diagnostic::new(

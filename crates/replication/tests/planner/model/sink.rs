@@ -8,6 +8,7 @@ use peer_replication::ddl::{DdlAction, DdlPolicy};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode, Remedy};
 use peer_replication::fixtures;
 use peer_replication::ids::{Incarnation, JobId, JobName, Seq};
+use peer_replication::job::ExistingTable;
 use peer_replication::job::skip::ddl_without_effect;
 use peer_replication::planner::{
     Clearing, DdlMode, DdlRequest, RowComparison, SchemaChange, StagingEnd, StagingStart, TableSetChange, TargetFacts,
@@ -59,7 +60,10 @@ impl Sink {
         }
     }
 
-    pub fn set_rules(&mut self, rules: &[String]) {
+    pub fn update(&mut self, setup: &Setup, rules: &[String]) {
+        if setup.syncs_existing_tables {
+            self.settings.existing_table = ExistingTable::Sync;
+        }
         self.selection.rules = rules.iter().map(|rule| toml::from_str(rule).unwrap()).collect();
     }
 
@@ -180,7 +184,7 @@ impl Sink {
                 rows_estimate: None,
             })
             .collect();
-        let planned = TableSetChange::update(&self.settings, progress, &change).map_err(Interruption::Stop)?;
+        let planned = TableSetChange::update(&self.settings, progress, &change, self.restarts).map_err(Interruption::Stop)?;
         self.commit_table_set(planned, target)?;
         let record = target.record(&self.settings.job);
         record.lost_tables.retain(|name| !change.affects(name));

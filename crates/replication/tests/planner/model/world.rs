@@ -75,7 +75,7 @@ impl Testbed for World {
             if number == self.sinks.len() {
                 self.sinks.push(Sink::new(number, setup));
             }
-            self.sinks[number].set_rules(rules);
+            self.sinks[number].update(setup, rules);
         }
     }
 

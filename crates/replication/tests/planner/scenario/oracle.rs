@@ -12,8 +12,8 @@ pub const FOREIGN_COLUMN: &str = "note";
 pub struct Oracle {
     /// The application's rows. No approval covers them.
     foreign_rows: Vec<Row>,
-    /// The values of `FOREIGN_COLUMN`, by id.
-    notes: BTreeMap<i64, i64>,
+    /// The values of `FOREIGN_COLUMN` in `t`, by id, each with the other tables that existed when it was written.
+    notes: BTreeMap<i64, (i64, Vec<String>)>,
     /// The rows that the source has lost and the target must keep, by id, with the values that it must still have in some column.
     archived_rows: BTreeMap<i64, Row>,
     /// The source's rows when the target was last seen to have them.
@@ -29,8 +29,8 @@ impl Oracle {
         self.foreign_rows.push(row);
     }
 
-    pub fn add_note(&mut self, id: i64, value: i64) {
-        self.notes.insert(id, value);
+    pub fn add_note(&mut self, id: i64, value: i64, other_tables: Vec<String>) {
+        self.notes.insert(id, (value, other_tables));
     }
 
     /// Records that the target must keep these rows, which the source is about to lose.
@@ -64,6 +64,8 @@ impl Oracle {
             "archived rows",
             "skipping this statement should keep",
             "rows that the source lacks, and",
+            "what `on_ddl` protects",
+            "`on_ddl` keeps the rows of dropped tables",
         ];
         if names_rows.iter().any(|words| stop.contains(words)) {
             self.archived_rows.clear();
@@ -129,11 +131,13 @@ impl Oracle {
                 return Err(format!("the archived row {id} with {values:?} is lost"));
             }
         }
-        for (id, note) in &self.notes {
-            // A backup from before the column was added may have a row that has since been deleted.
-            let annotated = target
-                .iter()
-                .filter(|(name, table)| !name.contains('.') || table.columns.iter().any(|column| column == FOREIGN_COLUMN));
+        for (id, (note, other_tables)) in &self.notes {
+            // A note goes with its row. Only `t`, and a table that it has since become, can have that row.
+            let annotated = target.iter().filter(|(name, table)| {
+                let has_notes = table.columns.iter().any(|column| column == FOREIGN_COLUMN);
+                let is_renamed = !name.contains('.') && !target.contains_key("t");
+                *name == "t" || !other_tables.contains(name) && (has_notes || is_renamed)
+            });
             let has_row = annotated.flat_map(|(_, table)| &table.rows).any(|row| row["id"] == *id);
             if has_row && !with_id(*id).any(|own| own.get(FOREIGN_COLUMN) == Some(note)) {
                 return Err(format!("the note in row {id} is lost"));
@@ -146,7 +150,7 @@ impl Oracle {
 /// A fix may have the operator rename a column.
 fn has_value(row: &Row, column: &str, value: i64) -> bool {
     row.iter()
-        .any(|(name, found)| name.trim_end_matches("_old") == column && *found == value)
+        .any(|(name, found)| name.trim_end_matches("_old") == column.trim_end_matches("_old") && *found == value)
 }
 
 fn current_rows(table: &Snapshot) -> impl Iterator<Item = &Row> {

@@ -337,7 +337,9 @@ impl Sequence<'_> {
         {
             return;
         }
-        for row in self.testbed.target_tables().remove("t").unwrap_or_default().rows {
+        let mut tables = self.testbed.target_tables();
+        let rows = tables.remove("t").unwrap_or_default().rows;
+        for row in rows {
             let (id, value) = (row["id"], 1_000 + self.unique_number());
             self.testbed.on_target(&Statement::Update {
                 table: "t".into(),
@@ -345,7 +347,7 @@ impl Sequence<'_> {
                 column: FOREIGN_COLUMN.into(),
                 value,
             });
-            self.oracle.add_note(id, value);
+            self.oracle.add_note(id, value, tables.keys().cloned().collect());
         }
     }
 
@@ -381,29 +383,25 @@ impl Sequence<'_> {
         }
     }
 
-    /// Saves and corrects the large values in rows that have no source.
+    /// Saves and corrects the large values that the source does not have.
     fn correct_large_values(&mut self, table: &str) {
         let sources = [(self.name, self.name), ("s", "t")]
             .into_iter()
             .filter(|(_, target)| *target == table);
         let current: Vec<i64> = sources
             .flat_map(|(source, _)| self.rows(source))
-            .map(|row| row["id"])
+            .flat_map(Row::into_values)
             .collect();
-        for row in self
-            .target_rows(table)
-            .into_iter()
-            .filter(|row| !current.contains(&row["id"]))
-        {
-            for (column, _) in row.iter().filter(|(_, value)| **value > LARGE) {
+        for row in self.target_rows(table) {
+            for (column, _) in row.iter().filter(|(_, value)| **value > LARGE && !current.contains(value)) {
                 self.testbed.on_target(&Statement::Update {
                     table: table.into(),
                     id: row["id"],
                     column: column.clone(),
                     value: 0,
                 });
+                self.oracle.saved_rows.push(row.clone());
             }
-            self.oracle.saved_rows.push(row);
         }
     }
 
@@ -411,8 +409,10 @@ impl Sequence<'_> {
         self.testbed.target_tables().remove(table).unwrap_or_default().rows
     }
 
-    /// Lets what is left of an earlier table store the rows of a new one. `missing` is the column that the stop has asked for.
-    fn match_source(&mut self, name: &str, missing: Option<&str>) {
+    /// Lets what is left of an earlier table store the rows of a new one. It gets the column and the key that `stop` asks for.
+    fn match_source(&mut self, name: &str, stop: &str) {
+        let between = |start: &str, end: &str| Some(stop.split_once(start)?.1.split_once(end)?.0);
+        let missing = between("found no column `", "`");
         let table = self.testbed.target_tables().remove(name).unwrap_or_default();
         let origin = if self.setup.ownership == Ownership::Origin {
             "site, "
@@ -426,7 +426,8 @@ impl Sequence<'_> {
             .into_iter()
             .chain(missing)
             .map(|column| format!("ADD {column} BIGINT"));
-        let key = format!("MODIFY id INT NOT NULL, DROP PRIMARY KEY, ADD PRIMARY KEY ({origin}id)");
+        let key = between("found no unique key `PRIMARY` of ", ", expected").map_or_else(|| format!("{origin}id"), str::to_owned);
+        let key = format!("MODIFY id INT NOT NULL, DROP PRIMARY KEY, ADD PRIMARY KEY ({key})");
         for clause in widened.chain(added).chain([key]) {
             self.testbed
                 .on_target(&Statement::Ddl(format!("ALTER TABLE {name} {clause}")));
@@ -450,11 +451,10 @@ impl Sequence<'_> {
         } else if stop.text.contains("those that do not fit") || stop.text.contains("error 1264") {
             self.correct_large_values(table);
         } else if stop.text.contains("expected the same columns and key") {
-            let missing = stop
-                .text
-                .split_once("found no column `")
-                .and_then(|(_, rest)| rest.split('`').next());
-            self.match_source(table, missing);
+            self.match_source(table, &stop.text);
+        } else if stop.text.contains("set existing_table = \"sync\"") {
+            self.setup.syncs_existing_tables = true;
+            self.testbed.submit(&self.setup);
         } else if stop.sql.is_empty() && stop.remedy.is_none() {
             return Err(format!("the operator cannot follow the fix: {}", stop.text));
         }

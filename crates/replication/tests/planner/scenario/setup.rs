@@ -36,6 +36,8 @@ pub struct Setup {
     /// The value of `on_ddl`.
     pub on_ddl: &'static str,
     pub is_partitioned: bool,
+    /// Whether `existing_table` is `"sync"`.
+    pub syncs_existing_tables: bool,
     /// The rule of `t` excludes the ids up to this one.
     pub excluded_max: i64,
 }
@@ -57,6 +59,7 @@ impl Setup {
             is_two_way,
             on_ddl: "\"apply\"",
             is_partitioned: false,
+            syncs_existing_tables: false,
             excluded_max: 0,
         });
         setups.filter(Self::is_valid).collect()
