@@ -94,6 +94,26 @@ fn peer1324_lost_progress_is_rebuilt() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn peer1315_job_that_keeps_dropped_tables_is_edited_after_lost_progress() {
+    let mut cluster = orders().build();
+    cluster.job.sink = "on_ddl = { drop-table = \"skip\" }\n".into();
+    cluster.on_source(&[INSERT]);
+    cluster.start_job();
+    cluster.await_equal();
+    cluster.job_command("pause");
+    cluster.await_status("the sink has ended", |status| status["sink"]["peer"].is_null());
+    cluster.on_target(&[&format!("DROP SCHEMA {}", cluster.schema.meta)]);
+    cluster.on_source(&["UPDATE {}.t SET v = 'newer'"]);
+    cluster.job_command("resume");
+    PrintedFix::await_for(&cluster, "PEER1324").paste(&cluster);
+    let fix = PrintedFix::await_for(&cluster, "PEER1315");
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t WHERE v = 'newer'"), 0);
+    cluster.job.sink.clear();
+    fix.edit("let `on_ddl` apply drop-table", cluster.file()).run(&cluster);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn peer1315_trigger_is_dropped() {
     let cluster = streaming(orders());
     cluster.on_target(&["CREATE TRIGGER {}.twice BEFORE INSERT ON {}.t FOR EACH ROW SET NEW.v = 'x'"]);

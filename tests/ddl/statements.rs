@@ -256,6 +256,12 @@ fn p1_column_that_the_target_already_has_gets_the_source_values() {
     assert!(failed.contains("would discard the values of column `c`"), "{failed}");
     cluster.job_command("restart");
     await_same(&cluster, &["t"]);
+    cluster.on_target(&["ALTER TABLE {}.t ADD d INT AFTER w", "UPDATE {}.t SET d = 8"]);
+    cluster.on_source(&["ALTER TABLE {}.t CHANGE c d INT, ADD c INT"]);
+    let failed = cluster.await_state("failed").to_string();
+    assert!(failed.contains("would discard the values of column `d`"), "{failed}");
+    cluster.job_command("restart");
+    await_same(&cluster, &["t"]);
 }
 
 #[test]

@@ -15,6 +15,7 @@ use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode, R
 use peer_replication::ids::{Epoch, Seq, SourceEpoch};
 use peer_replication::job::backlog::RepeatedDamage;
 use peer_replication::ownership::{LostFence, delay_after};
+use peer_replication::planner::missed_drop_diagnostic;
 use peer_replication::scope::RestartPermission;
 use peer_replication::stream::TransactionSet;
 use peer_replication::topology::lost_commits;
@@ -125,6 +126,11 @@ async fn run_as_owner<S: Sink>(
         {
             drop(sink.release().await);
             return Err(lost_progress(&applied).into());
+        }
+        let keeps_dropped_tables = (args.spec.sink.as_mysql()).is_some_and(|mysql| mysql.on_ddl.keeps_dropped_tables());
+        if sink.progress().is_fresh() && args.may_recover() && keeps_dropped_tables {
+            drop(sink.release().await);
+            return Err(missed_drop_diagnostic(false).into());
         }
         let stored = sink.progress().scope.as_deref();
         let restarts = stored.is_some_and(|scope| scope.restart_permission(&args.spec.scope()) == RestartPermission::Now);

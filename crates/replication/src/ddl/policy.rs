@@ -57,6 +57,12 @@ impl DdlPolicy {
         DdlKind::VARIANTS.iter().all(|kind| self.action(*kind) == DdlAction::Apply)
     }
 
+    pub fn keeps_dropped_tables(&self) -> bool {
+        [DdlKind::DropTable, DdlKind::DropDatabase]
+            .iter()
+            .any(|kind| self.action(*kind) == DdlAction::Skip)
+    }
+
     pub fn skips_any(&self) -> bool {
         DdlKind::VARIANTS.iter().any(|kind| self.action(*kind) == DdlAction::Skip)
     }

@@ -42,6 +42,6 @@ pub use facts::{FoundTable, Question, Refusal, RowProbe, TargetFacts};
 pub use plan::{Halt, PlanNote, TargetPlan, TargetSettings};
 pub use schema_change::{DdlMode, DdlRequest, RebuildStart, SchemaChange};
 pub use step::{Destruction, Notice, Step, TableAlteration};
-pub use stops::{ProtectedRows, lost_rows_diagnostic, require_features, schema_change_diagnostic};
+pub use stops::{ProtectedRows, lost_rows_diagnostic, missed_drop_diagnostic, require_features, schema_change_diagnostic};
 pub use surveys::{ContractReview, KeyCollision, RepairLimits, RowComparison};
 pub use table_set::{PreparedTable, TableSetChange};

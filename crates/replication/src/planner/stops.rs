@@ -91,6 +91,26 @@ impl ProtectedRows {
     }
 }
 
+/// Returns the stop for a resynchronization that skips a part of the log, in a job that keeps dropped tables. The rows of a new table
+/// would overwrite those of a dropped one with its name. Unless the journal `can_record_approval`, the operator must edit the job.
+pub fn missed_drop_diagnostic(can_record_approval: bool) -> Diagnostic {
+    let fix = if can_record_approval {
+        Action::from(Remedy::Approve)
+            .note("First save any such table on the target, because the job makes it equal to the new one.")
+    } else {
+        Action::edit_job("save any such table on the target, and let `on_ddl` apply drop-table and drop-database")
+            .then(Remedy::Resync)
+            .note("Restore `on_ddl` after the resynchronization.")
+    };
+    Diagnostic::new(
+        ErrorCode::Unsuitable,
+        "the resynchronization",
+        "a skipped part of the log, in which the source may have dropped a table and created it again",
+        "no such table, because `on_ddl` keeps the rows of dropped tables",
+        fix,
+    )
+}
+
 /// Returns the diagnostic for a source table that has a `Notice::LostRows`.
 pub fn lost_rows_diagnostic(table: &SourceTable) -> Diagnostic {
     let found = format!("that it was dropped, and created again without the rows of {}", table.name);

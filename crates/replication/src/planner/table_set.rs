@@ -13,7 +13,7 @@ use crate::contract::{SurplusRows, surplus_rows};
 use crate::copy::deferred_indexes;
 use crate::ddl::DdlAction;
 use crate::ddl::takeover::{ApprovalReason, JournalEntry};
-use crate::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
+use crate::diagnostic::{Action, Diagnostic, ErrorCode};
 use crate::job::backlog::UpdateGap;
 use crate::planner::admission::{self, TableAdmission};
 use crate::planner::copy_events::AbandonedStaging;
@@ -22,7 +22,7 @@ use crate::planner::plan::{Halt, Planned, TargetSettings, gather};
 use crate::planner::resync::{self, CopyStart};
 use crate::planner::safeguards::at_risk_in_gap;
 use crate::planner::step::Step;
-use crate::planner::stops::require_features;
+use crate::planner::stops::{missed_drop_diagnostic, require_features};
 use crate::planner::writers::{self, TargetIndex, Writer};
 use crate::resync::definition::without_skipped_columns;
 use crate::stream::{CopyPlan, CopyRow, DdlKind, ExistingRowsAction, Progress, ScopeChange};
@@ -267,7 +267,7 @@ impl TableSetChange {
             established: &established,
             is_in_use: !established.is_empty() || self.index.positions(&table).iter().any(is_earlier),
             is_copied: self.copied.contains_key(&table.name),
-            is_abandoned: self.before.catalog.is_abandoned(&table),
+            is_abandoned: self.before.catalog.is_abandoned(&table) && !draft.settings.on_ddl.keeps_dropped_tables(),
             earlier: &self.tables[..position],
             later: &self.tables[position..],
         };
@@ -322,26 +322,19 @@ impl PlannerEvent for TableSetChange {
 }
 
 /// Pauses a resynchronization that skips a part of the log, if `on_ddl` keeps dropped tables. Nothing shows whether a table is still
-/// the one that the job knows, and the rows of a new one would overwrite those of the old.
+/// the one that the job knows.
 fn require_approved_gap(draft: &Draft<'_>, change: &ScopeChange, restarts: u64) -> Planned<()> {
-    let actions = [DdlKind::DropTable, DdlKind::DropDatabase].map(|kind| draft.settings.on_ddl.action(kind));
-    if !actions.contains(&DdlAction::Skip) {
+    if !draft.settings.on_ddl.keeps_dropped_tables() {
         return Ok(());
     }
-    let diagnostic = Diagnostic::new(
-        ErrorCode::Unsuitable,
-        "the resynchronization",
-        "a skipped part of the log, in which the source may have dropped a table and created it again",
-        "no such table, because `on_ddl` keeps the rows of dropped tables",
-        Action::from(Remedy::Approve)
-            .note("First save any such table on the target, because the job makes it equal to the new one."),
-    );
     let request = change.scope.resync_version();
-    match draft.journal()?.filter(|entry| entry.is_of_resync(request)) {
-        Some(entry) if entry.attempt.is_approved(ApprovalReason::Plan, restarts) => Ok(()),
-        Some(_) => Err(diagnostic.into()),
-        None => Err(Halt::Pause {
-            diagnostic: Box::new(diagnostic),
+    match draft.journal()? {
+        // The journal has one entry, and this one is the only record that a statement may be partly applied.
+        Some(entry) if entry.attempt.is_begun() => Err(missed_drop_diagnostic(false).into()),
+        Some(entry) if entry.is_of_resync(request) && entry.attempt.is_approved(ApprovalReason::Plan, restarts) => Ok(()),
+        Some(entry) if entry.is_of_resync(request) => Err(missed_drop_diagnostic(true).into()),
+        _ => Err(Halt::Pause {
+            diagnostic: Box::new(missed_drop_diagnostic(true)),
             entry: JournalEntry::of_resync(request, restarts),
         }),
     }

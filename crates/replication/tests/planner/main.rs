@@ -112,6 +112,23 @@ fn resync_over_a_missed_drop_stops_before_its_first_step() {
 }
 
 #[test]
+fn table_that_left_in_one_gap_is_not_overwritten_after_the_next() {
+    let setup = Setup {
+        on_ddl: "{ drop-table = \"skip\" }",
+        ..Setup::all().remove(0)
+    };
+    let actions = [
+        Action::Lag,
+        Action::Drop,
+        Action::LoseBacklog,
+        Action::Lag,
+        Action::Create,
+        Action::LoseBacklog,
+    ];
+    assert_eq!(simulate(&setup, &actions, Crashes::Never), None);
+}
+
+#[test]
 fn plan_says_what_it_destroys() {
     let mut world = World::new(Crashes::Never);
     scenario::run(

@@ -217,8 +217,7 @@ fn conclude(
     let is_done = statement.is_renamed || is_live && change.is_done(statement)?;
     let is_anticipated = !is_done && is_live && change.is_anticipated();
     let anticipated = change
-        .new_columns()
-        .next()
+        .overwritten_column()
         .filter(|_| is_anticipated)
         .map(|column| &column.name);
     let taken = anticipated.or(doubts.claimed.first()).cloned();

@@ -322,7 +322,24 @@ impl TargetChange {
         after.columns.iter().any(is_taken) && self.alteration.change().unmet(current).is_empty()
     }
 
-    pub(super) fn new_columns(&self) -> impl Iterator<Item = &ColumnDefinition> {
+    /// Returns a column of an anticipated statement that may have the target's own values. While a renamed column's old name is still in
+    /// use, nothing shows that the operator has renamed it.
+    pub(super) fn overwritten_column(&self) -> Option<&ColumnDefinition> {
+        let TableAlteration {
+            before,
+            after,
+            intent,
+            current,
+            ..
+        } = &self.alteration;
+        let mut renames = intent.renamed_columns.iter();
+        let doubtful = renames.find(|(old, new)| current.column(old).is_some() && before.column(new).is_none());
+        doubtful
+            .and_then(|(_, new)| after.column(new))
+            .or_else(|| self.new_columns().next())
+    }
+
+    fn new_columns(&self) -> impl Iterator<Item = &ColumnDefinition> {
         let change = self.alteration.change();
         change
             .after

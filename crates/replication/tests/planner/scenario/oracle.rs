@@ -16,6 +16,8 @@ pub struct Oracle {
     notes: BTreeMap<i64, (i64, Vec<String>)>,
     /// The rows that the source has lost and the target must keep, by id, with the values that it must still have in some column.
     archived_rows: BTreeMap<i64, Row>,
+    /// The archived rows that a skipped statement has removed from the source.
+    pub ids_kept_by_on_ddl: Vec<i64>,
     /// The source's rows when the target was last seen to have them.
     replicated_rows: BTreeMap<i64, Row>,
     /// The rows that the operator has moved out of the target table.
@@ -64,11 +66,12 @@ impl Oracle {
             "archived rows",
             "skipping this statement should keep",
             "rows that the source lacks, and",
-            "what `on_ddl` protects",
-            "`on_ddl` keeps the rows of dropped tables",
         ];
         if names_rows.iter().any(|words| stop.contains(words)) {
             self.archived_rows.clear();
+        }
+        if stop.contains("what `on_ddl` protects") || stop.contains("`on_ddl` keeps the rows of dropped tables") {
+            self.archived_rows.retain(|id, _| !self.ids_kept_by_on_ddl.contains(id));
         }
     }
 

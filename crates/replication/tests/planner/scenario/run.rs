@@ -194,6 +194,7 @@ impl Sequence<'_> {
         let rows = self.rows(self.name);
         if self.setup.skips(kind) {
             self.oracle.archive(&rows);
+            self.oracle.ids_kept_by_on_ddl.extend(rows.iter().map(|row| row["id"]));
         }
         self.before_deleting(&rows);
         self.ddl(sql);
