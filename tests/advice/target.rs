@@ -94,7 +94,7 @@ fn peer1324_lost_progress_is_rebuilt() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn peer1315_job_that_keeps_dropped_tables_is_edited_after_lost_progress() {
+fn job_that_keeps_dropped_tables_is_edited_after_lost_progress() {
     let mut cluster = orders().build();
     cluster.job.sink = "on_ddl = { drop-table = \"skip\" }\n".into();
     cluster.on_source(&[INSERT]);

@@ -1,6 +1,7 @@
 //! When a job may skip part of a table's changes (docs/algorithms/contracts.md#gaps).
 
 use super::evidence::{TABLE, assert_rows, assert_stops, cluster_with, set_rule};
+use crate::advice::printed_fix::PrintedFix;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{servers, start_series};
 
@@ -95,9 +96,8 @@ fn p15_gap_or_staging_table_does_not_bypass_on_ddl() {
     }
 }
 
-#[test]
-#[ignore = "needs MySQL"]
-fn p15_resync_over_a_missed_drop_changes_nothing_until_it_is_approved() {
+/// Returns a paused job that keeps dropped tables. The source has replaced its table `t`, and has purged that from its log.
+fn with_missed_drop() -> TestCluster {
     let source = start_series("8.0", "missed-drop", &[]);
     let mut cluster = TestCluster::builder("misseddrop").source(source).one_peer().build();
     cluster.job.sink = "on_ddl = { drop-table = \"skip\" }\n".into();
@@ -112,12 +112,40 @@ fn p15_resync_over_a_missed_drop_changes_nothing_until_it_is_approved() {
         "INSERT INTO {}.t VALUES (1, 'b')",
     ]);
     cluster.purge_source_logs();
+    cluster
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_resync_over_a_missed_drop_keeps_the_record_of_an_interrupted_statement() {
+    let mut cluster = with_missed_drop();
+    let meta = cluster.schema.meta.clone();
+    cluster.on_target(&[&format!(
+        "INSERT INTO {meta}.ddl_journal SELECT job, incarnation, 0, 'interrupted', '', 'intent', '', '' FROM {meta}.progress"
+    )]);
+    cluster.job_command("resume");
+    cluster.run_suggested_commands();
+
+    let fix = PrintedFix::await_for(&cluster, "PEER1315");
+    assert_eq!(
+        cluster.text(&servers().target, &format!("SELECT gtid FROM {meta}.ddl_journal")),
+        "interrupted"
+    );
+    cluster.job.sink.clear();
+    fix.edit("let `on_ddl` apply drop-table", cluster.file()).recover(&cluster);
+    assert_rows(&cluster, "1b");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_resync_over_a_missed_drop_changes_nothing_until_it_is_approved() {
+    let cluster = with_missed_drop();
     cluster.job_command("resume");
     cluster.run_suggested_commands();
 
     assert_stops(&cluster, "PEER1315");
     assert_eq!(cluster.text(&servers().target, "SELECT CONCAT(id, v, n) FROM {}.t"), "1a7");
-    cluster.run_suggested_commands();
+    PrintedFix::await_for(&cluster, "PEER1315").recover(&cluster);
     assert_rows(&cluster, "1b");
 }
 

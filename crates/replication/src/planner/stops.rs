@@ -98,9 +98,9 @@ pub fn missed_drop_diagnostic(can_record_approval: bool) -> Diagnostic {
         Action::from(Remedy::Approve)
             .note("First save any such table on the target, because the job makes it equal to the new one.")
     } else {
-        Action::edit_job("save any such table on the target, and let `on_ddl` apply drop-table and drop-database")
+        Action::edit_job("save any such target table, and let `on_ddl` apply drop-table and drop-database")
             .then(Remedy::Resync)
-            .note("Restore `on_ddl` after the resynchronization.")
+            .note("Restore `on_ddl` afterward.")
     };
     Diagnostic::new(
         ErrorCode::Unsuitable,
