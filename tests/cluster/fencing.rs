@@ -326,7 +326,7 @@ async fn takeover_is_not_blocked_by_a_locked_progress_row() {
     let statements = [
         format!("DO GET_LOCK('{name}', 0)"),
         format!(
-            "UPDATE {}.session SET connection_id = {}, lock_name = '{name}'",
+            "UPDATE {}.session SET connection_id = {}, lock_name = '{name}' LIMIT 1",
             fixture.schema.meta,
             stuck.id()
         ),
