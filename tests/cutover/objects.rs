@@ -109,6 +109,33 @@ fn p11_random_statements_give_the_views_and_routines_of_the_native_replica() {
     }
 }
 
+#[test]
+#[ignore = "needs MySQL"]
+fn p11_table_takes_the_place_of_a_replicated_view() {
+    let standby = Standby::new("replaced", ["8.4", "8.4"]);
+    let sites = &standby.sites;
+    sites.on_site(NEW, &ALLOW_FUNCTIONS);
+    sites.on_source(&["CREATE DEFINER = app VIEW {}.report AS SELECT 1 AS id"]);
+    standby.start_job("", &["--objects"]);
+    let kind =
+        "SELECT IFNULL(MAX(TABLE_TYPE), '') FROM information_schema.TABLES WHERE TABLE_SCHEMA = '{}' AND TABLE_NAME = 'report'";
+    standby.await_text(NEW, kind, "VIEW");
+    standby.run(NEW, &["pause", "shop"]);
+    standby.await_status(NEW, "shop", "the sink has ended", |status| status["sink"]["peer"].is_null());
+    sites.on_source(&[
+        "DROP VIEW {}.report",
+        "CREATE TABLE {}.report (id INT PRIMARY KEY)",
+        "INSERT INTO {}.report VALUES (7)",
+    ]);
+    let executed = sites.runtime.block_on(standby.server(OLD).executed());
+    standby.run(NEW, &["resume", "shop"]);
+    let status = standby.await_status(NEW, "shop", "the job stops, or has the row", |status| {
+        status["failure"].is_object() || has_applied(status, &executed)
+    });
+    assert!(status["failure"].is_null(), "{status:#}");
+    standby.await_text(NEW, "SELECT CONCAT(id) FROM {}.report", "7");
+}
+
 /// Returns while the job is creating 200 functions on the target. Each needs a temporary change of the schema's collation, and the target
 /// prints each differently than the source.
 fn begin_long_reconciliation(word: &str) -> Standby {

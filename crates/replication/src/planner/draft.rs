@@ -177,6 +177,15 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Whether a table has this name, and not a view.
+    pub(super) fn has_table(&self, name: &TableName) -> Planned<bool> {
+        let is_view = match &*self.state(name) {
+            PendingTable::Stored(name, _) => self.facts.table(name).is_some_and(|table| table.is_view),
+            PendingTable::Gone | PendingTable::Created(_) => false,
+        };
+        Ok(self.exists(name)? && !is_view)
+    }
+
     /// Returns `None` if there is no such table.
     pub(super) fn definition(&self, name: &TableName) -> Planned<Option<TableDefinition>> {
         let read = |table: &FoundTable| match table.exists {

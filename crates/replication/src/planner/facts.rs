@@ -31,6 +31,8 @@ pub struct TargetFacts {
 pub struct FoundTable {
     /// Whether a table or a view has this name.
     pub exists: MaybeRead<bool>,
+    /// Read together with `exists`.
+    pub is_view: bool,
     pub definition: MaybeRead<Option<TableDefinition>>,
     /// The source tables that other jobs replicate into a table of this name, in any lettercase.
     pub writers: MaybeRead<Vec<(JobId, SourceTable)>>,

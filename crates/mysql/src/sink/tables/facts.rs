@@ -54,7 +54,10 @@ pub(crate) async fn read(
     }
     let existing = inspect::collations(session, &sought).await?;
     for table in &sought {
-        facts.table_mut(table).exists = Some(existing.contains_key(table));
+        let found = facts.table_mut(table);
+        found.exists = Some(existing.contains_key(table));
+        // A view has no collation.
+        found.is_view = existing.get(table).is_some_and(Option::is_none);
     }
     Ok(())
 }

@@ -132,7 +132,7 @@ fn provide_table(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, table:
     let others = statement.other_writers(draft, table)?;
     writers::require_separate_keys(table, &others)?;
     // This is `None` for a view. `Step::DropViews` removes it if it is the job's.
-    let mut current = if draft.exists(&name)? {
+    let mut current = if draft.has_table(&name)? {
         draft.definition(&name)?
     } else {
         None
