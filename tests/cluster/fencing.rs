@@ -17,6 +17,7 @@ use support::target::{TargetFixture, delete, gtids, insert, mismatch, unshared, 
 
 use crate::support;
 use crate::support::control_clock::within;
+use crate::support::target::failure;
 
 fn ownership_of(fixture: &TargetFixture) -> Ownership {
     Ownership::new(&Connector::for_command(), &fixture.sink)
@@ -92,6 +93,7 @@ async fn wrong_epoch_commits_nothing() {
     let error = target
         .apply_group(&fixture.group(11, vec![insert(1, 1)]))
         .await
+        .map_err(failure)
         .expect_err("lost");
     assert!(
         matches!(
@@ -128,6 +130,7 @@ async fn wrong_sequence_commits_nothing() {
     let error = target
         .apply_group(&fixture.group(11, vec![insert(1, 1)]))
         .await
+        .map_err(failure)
         .expect_err("refused");
     assert!(matches!(error, Error::WrongPredecessor { .. }), "{error:?}");
     assert_eq!(error.disposition(), Disposition::Retry);
@@ -144,6 +147,7 @@ async fn purged_job_commits_nothing() {
     let error = target
         .apply_group(&fixture.group(11, vec![insert(1, 1)]))
         .await
+        .map_err(failure)
         .expect_err("refused");
     assert!(matches!(error, Error::FenceLost { found: None, .. }), "{error:?}");
     assert!(fixture.rows().await.is_empty());
@@ -158,6 +162,7 @@ async fn commit_never_recreates_a_missing_progress_row() {
     let error = target
         .apply_group(&fixture.group(11, vec![insert(1, 1)]))
         .await
+        .map_err(failure)
         .expect_err("refused");
     assert!(matches!(error, Error::WrongPredecessor { .. }), "{error:?}");
     assert!(fixture.rows().await.is_empty());
@@ -181,6 +186,7 @@ async fn row_count_mismatch_rolls_back_and_reports_the_key() {
         let error = target
             .apply_group(&fixture.group(12, vec![update(1, 1, 9), change]))
             .await
+            .map_err(failure)
             .expect_err("refused");
         let (expectation, key) = mismatch(&error);
         assert!(expectation.starts_with(found), "{expectation}");
@@ -210,6 +216,7 @@ async fn already_applied_update_is_a_row_count_mismatch() {
     let error = target
         .apply_group(&fixture.group(12, vec![update(1, 1, 2)]))
         .await
+        .map_err(failure)
         .expect_err("refused");
     assert_eq!(mismatch(&error).1, "(1)");
 }
@@ -222,6 +229,7 @@ async fn wrong_row_count_prevents_the_commit_of_the_whole_group() {
     let error = target
         .apply_group(&fixture.group(11, vec![insert(1, 1), delete(2, 2)]))
         .await
+        .map_err(failure)
         .expect_err("refused");
     assert!(mismatch(&error).0.starts_with("delete"));
     assert!(fixture.rows().await.is_empty(), "the insert beside it is not committed");
@@ -262,7 +270,7 @@ async fn progress_shows_what_committed_after_a_killed_connection() {
     })
     .await;
     server.run(&[&format!("KILL {victim}")]).await;
-    let error = turn.await.expect("no panic").expect_err("killed");
+    let error = turn.await.expect("no panic").map_err(failure).expect_err("killed");
     assert!(error.is_connection_gone(), "{error:?}");
     assert_eq!(error.disposition(), Disposition::Retry);
     drop(blocker);
@@ -296,7 +304,12 @@ async fn takeover_kills_an_old_session_that_holds_locks() {
     new.apply_group(&fixture.group(12, vec![update(1, 1, 3)]))
         .await
         .expect("the lock is gone");
-    let error = old.large().commit(fixture.group(12, vec![]).into()).await.expect_err("ended");
+    let error = old
+        .large()
+        .commit(fixture.group(12, vec![]).into())
+        .await
+        .map_err(failure)
+        .expect_err("ended");
     assert!(error.is_connection_gone(), "{error:?}");
     assert_eq!(fixture.rows().await, [(1, 3)].into());
 }

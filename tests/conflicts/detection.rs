@@ -15,7 +15,7 @@ use support::servers::servers;
 use support::target::{SOURCE_UUID, TargetFixture, database, delete, fold, gtids, insert, mismatch, part, row, update};
 
 use crate::support;
-use crate::support::target::with_connector;
+use crate::support::target::{failure, with_connector};
 
 async fn records(fixture: &TargetFixture) -> ConflictList {
     let mut session = Session::connect(&with_connector(&database(servers().target)))
@@ -99,6 +99,7 @@ async fn pause_policy_reports_each_conflict_kind_and_rolls_back() {
         let error = target
             .apply_group(&fixture.group(12, vec![update(1, 1, 8), change]))
             .await
+            .map_err(failure)
             .expect_err("a conflict");
         assert!(mismatch(&error).0.ends_with(&format!("({kind})")), "{error}");
         assert!(
@@ -173,7 +174,7 @@ async fn conflict_in_a_large_group_commits_the_earlier_transactions() {
     let mut transactions: Vec<Vec<Change>> = (100..1100).map(|id| vec![insert(id, 1)]).collect();
     transactions[700].push(delete(77, 1));
     let group = group(&tables, 12, transactions.clone());
-    let error = target.apply_group(&group).await.expect_err("a conflict");
+    let error = target.apply_group(&group).await.map_err(failure).expect_err("a conflict");
     assert_eq!(mismatch(&error).1, "(77)");
     assert_eq!(target.progress().executed, gtids("1-711"));
     let rows = fixture.rows().await;
@@ -200,6 +201,7 @@ async fn two_conflicts_of_one_transaction_are_both_recorded() {
     let error = target
         .apply_group(&fixture.group(12, changes.clone()))
         .await
+        .map_err(failure)
         .expect_err("two conflicts");
     assert!(error.to_string().contains("1 more"), "{error}");
     let list = records(&fixture).await;
@@ -294,7 +296,7 @@ async fn conflicting_large_transaction_stays_atomic() {
     let (fixture, mut target) = altered("large").await;
     let before = fixture.rows().await;
     submit_large(&fixture, &mut target).await;
-    let error = target.large().complete().await.expect_err("a conflict");
+    let error = target.large().complete().await.map_err(failure).expect_err("a conflict");
     assert!(mismatch(&error).0.contains("duplicate"), "{error}");
     assert_eq!(fixture.rows().await, before);
     assert_eq!(records(&fixture).await.total, 1);
@@ -330,7 +332,7 @@ async fn existing_row_during_the_copy_is_a_conflict() {
         rows: vec![row(1, 1), row(2, 2), row(3, 3)],
         is_last: true,
     };
-    let error = target.apply_chunk(&chunk).await.expect_err("a conflict");
+    let error = target.apply_chunk(&chunk).await.map_err(failure).expect_err("a conflict");
     assert!(error.to_string().ends_with("in the copy"), "{error}");
     assert_eq!(fixture.rows().await, [(2, 9)].into());
     target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
@@ -361,6 +363,7 @@ async fn keyless_row_without_an_exact_match_counts_as_missing() {
     let error = target
         .apply_group(&group(11, vec![delete(1, 1), delete(1, 2)]))
         .await
+        .map_err(failure)
         .expect_err("missing");
     assert!(mismatch(&error).0.contains("missing"), "{error}");
     target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
@@ -389,6 +392,7 @@ async fn missing_row_with_a_partial_image_pauses_despite_source_wins() {
     let error = target
         .apply_group(&fixture.group(12, vec![partial(1), partial(9)]))
         .await
+        .map_err(failure)
         .expect_err("cannot be made");
     assert_eq!(mismatch(&error).1, "(9)");
     assert!(error.to_string().contains(&format!("{SOURCE_UUID}:12")), "{error}");
@@ -430,6 +434,7 @@ async fn rejected_row_error_names_its_transaction() {
     let error = target
         .apply_group(&group(&tables, 12, vec![vec![insert(20, 1)], vec![insert(21, 500)]]))
         .await
+        .map_err(failure)
         .expect_err("refused");
     assert!(
         matches!(&error, Error::InTransaction { gtid, .. } if *gtid == format!("{SOURCE_UUID}:13")),

@@ -15,7 +15,7 @@ use support::servers::servers;
 use support::target::{TargetFixture, copy_plan, database, mismatch};
 
 use crate::support;
-use crate::support::target::{first_progress, with_connector};
+use crate::support::target::{failure, first_progress, with_connector};
 
 /// A table on the source, made and filled; its copy on the target under way.
 struct LoadFixture {
@@ -75,7 +75,7 @@ impl LoadFixture {
         self.target.queue_mut().ended().await;
         let completed = self.target.completed().await;
         let begun = loads().await - before;
-        completed.map(|_| begun)
+        completed.map(|_| begun).map_err(failure)
     }
 
     /// The same for a chunk that arrives as it is.

@@ -278,7 +278,7 @@ async fn server_change_is_detected_on_reconnect() {
         .next(fixture.interleaver.copy(), true)
         .await
         .expect_err("the connection leads to another server");
-    assert!(is_of_another_server(&error), "{error}");
+    assert!(error.database_error().is_some_and(is_of_another_server), "{error}");
 }
 
 /// Interrupts the query for the fixture's rows once, as a shutdown would, unless `reading` ends first.

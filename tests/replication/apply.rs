@@ -24,7 +24,7 @@ use support::servers::servers;
 use support::target::{TargetFixture, copy_plan, database, delete, fold, fold_some, insert, mismatch, row, update};
 
 use crate::support;
-use crate::support::target::{first_progress, with_connector};
+use crate::support::target::{failure, first_progress, with_connector};
 use crate::support::wait::until_async;
 
 /// Tables on the source, copied to the target.
@@ -450,7 +450,7 @@ async fn large_transaction_is_atomic() {
         .submit(fixture.group(12, vec![delete(9, 9)]).into())
         .await
         .expect("on its way");
-    let error = target.large().complete().await.expect_err("refused");
+    let error = target.large().complete().await.map_err(failure).expect_err("refused");
     assert!(mismatch(&error).0.starts_with("delete"));
     target
         .apply_group(&fixture.group(12, vec![delete(2, 1)]))
@@ -599,7 +599,12 @@ async fn missing_row_with_a_minimal_image_rolls_back_as_a_conflict() {
     );
     mirror.executed = before;
     let group = mirror.cut(&[]).await;
-    let error = mirror.target.apply_group(&group).await.expect_err("a row is missing");
+    let error = mirror
+        .target
+        .apply_group(&group)
+        .await
+        .map_err(failure)
+        .expect_err("a row is missing");
     assert_eq!(mismatch(&error).1, "(33)");
     let changed = format!("SELECT COUNT(*) FROM {}.t WHERE v = 1", mirror.fixture.schema.base);
     assert_eq!(servers().target.number(&changed).await, 0);
@@ -759,7 +764,11 @@ async fn copy_resumes_at_its_cursor_and_a_reset_empties_only_an_unfinished_table
         is_last: false,
     };
     target.apply_chunk(&chunk).await.expect("applied");
-    let error = target.apply_chunk(&chunk).await.expect_err("these rows are there already");
+    let error = target
+        .apply_chunk(&chunk)
+        .await
+        .map_err(failure)
+        .expect_err("these rows are there already");
     assert!(mismatch(&error).0.starts_with("insert"));
     target.close().await;
     let mut target = fixture.acquire("b").await;

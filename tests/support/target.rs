@@ -8,6 +8,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use peer_mysql::connector::{Connector, Database};
 use peer_mysql::error::Error;
+use peer_mysql::sink::start_over::WriteHalt;
 use peer_mysql::sink::writer::Work;
 use peer_mysql::sink::{Target, TargetServers, TargetSpec};
 use peer_replication::apply::{Group, GroupLimits, Grouper};
@@ -181,12 +182,27 @@ pub async fn submit(target: &mut Target, work: Work) {
     target.submit(work).await.expect("submitted");
 }
 
+/// Returns the error behind a halt, which must have one.
+pub fn failure(halt: WriteHalt) -> Error {
+    match halt {
+        WriteHalt::Failed(error) => error,
+        WriteHalt::StartOver(reason) => panic!("the sink starts over: {reason}"),
+    }
+}
+
 /// Waits for everything that is in flight, and returns the numbers of its commits.
 pub async fn complete(target: &mut Target) -> Result<Vec<Seq>, Error> {
     let mut seqs = Vec::new();
     while !target.queue().is_empty() {
         target.queue_mut().ended().await;
-        seqs.extend(target.completed().await?.into_iter().map(|completed| completed.seq));
+        seqs.extend(
+            target
+                .completed()
+                .await
+                .map_err(failure)?
+                .into_iter()
+                .map(|completed| completed.seq),
+        );
     }
     Ok(seqs)
 }

@@ -43,6 +43,9 @@ pub enum FlowError {
     /// A stream that should carry a frame every second has been silent for too long.
     #[error("no data received from the other peer for {limit:?}, although it should send a frame every second")]
     Silent { limit: Duration },
+    /// Nothing has failed, but what the stream was opened for no longer holds. The next stream decides again.
+    #[error("{}", self.message())]
+    Interrupted(Box<Diagnostic>),
     /// The other peer closed the stream without a reason.
     #[error("the stream ended while {0}")]
     Ended(&'static str),
@@ -123,6 +126,11 @@ impl FlowError {
         Self::Reported(Box::new(report))
     }
 
+    pub fn interrupted(reason: &str) -> Self {
+        let fix = Action::nothing("The stream is opened again.");
+        Self::Interrupted(Box::new(Diagnostic::stating(ErrorCode::StreamEnded, "stream", reason, fix)))
+    }
+
     pub fn out_of_order(found: impl Into<String>, expected: &'static str) -> Self {
         Self::OutOfOrder {
             found: found.into(),
@@ -174,9 +182,12 @@ impl FlowError {
             Self::Link { disposition, .. } => *disposition,
             Self::Wire(error) => error.disposition(),
             Self::Reported(report) => report.class,
-            Self::Silent { .. } | Self::Ended(_) | Self::StageEnded(_) | Self::StopTimedOut { .. } | Self::Died(_) => {
-                Disposition::Retry
-            }
+            Self::Silent { .. }
+            | Self::Interrupted(_)
+            | Self::Ended(_)
+            | Self::StageEnded(_)
+            | Self::StopTimedOut { .. }
+            | Self::Died(_) => Disposition::Retry,
             Self::OutOfOrder { .. } | Self::TooLarge { .. } | Self::Refused(_) | Self::Completed => Disposition::Fatal,
             Self::XaTooLarge { .. } => Disposition::Fatal,
             Self::Store(error) => error.disposition(),
@@ -189,7 +200,7 @@ impl FlowError {
             Self::FirstStart(error) => return error.diagnostics(),
             Self::Database(failure) => return failure.diagnostic.clone().into(),
             Self::FenceLost(lost) => return lost.diagnostic().into(),
-            Self::Link { diagnostic, .. } => return Diagnostic::clone(diagnostic).into(),
+            Self::Link { diagnostic, .. } | Self::Interrupted(diagnostic) => return Diagnostic::clone(diagnostic).into(),
             Self::Reported(report) => return report.diagnostics.clone(),
             Self::Refused(diagnostics) => return diagnostics.clone(),
             Self::Store(error) => return error.diagnostic().into(),

@@ -186,7 +186,11 @@ async fn run_as_owner<S: Sink>(
                 continue;
             }
             Disposition::Superseded => sink.close().await,
-            disposition if disposition.is_transient() && matches!(error, FlowError::Database(_)) && idle < ACQUIRES_IDLE_MAX => {
+            disposition
+                if disposition.is_transient()
+                    && matches!(error, FlowError::Database(_) | FlowError::Interrupted(_))
+                    && idle < ACQUIRES_IDLE_MAX =>
+            {
                 warn!(job = %args.request.job, epoch = epoch.0, %error, "target failed, acquiring it again");
                 meter.set_stalled(None, error.diagnostic());
                 sink.close().await;

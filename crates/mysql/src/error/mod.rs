@@ -22,10 +22,8 @@ use peer_replication::ownership::{FenceRow, LostFence};
 use peer_replication::planner::schema_change_diagnostic;
 use peer_replication::redactable;
 use peer_replication::scope::ORIGIN_FIX;
-use peer_schema::definition::Index;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::SchemaId;
 use thiserror::Error;
 
 use crate::error::error_fix::{pin_fix, suggested_fix};
@@ -169,19 +167,11 @@ pub enum Error {
         /// What would go wrong after the skip.
         reason: Redactable,
     },
-    /// The job must wait for another session's work to end; nothing is wrong with the job. The condition is checked again until
-    /// it clears.
-    Waiting(Box<Diagnostic>),
+    /// Another session or peer has kept the operation from finishing within its time limit. A later attempt may succeed.
+    Blocked(Box<Diagnostic>),
     /// The job can no longer use its current server, and has not yet been able to continue on another one. It keeps reconnecting
     /// until it succeeds.
     Failover(Box<Diagnostic>),
-    /// A resynchronized row collides with a stale one in these unique keys. The sink relaxes them, and subscribes again.
-    UniqueKeysBlock {
-        table: SchemaId,
-        keys: Vec<Index>,
-    },
-    /// Nothing has failed, but the work since the last commit must be repeated under new conditions.
-    StartOver(StartOver),
     /// The binlog stream is damaged or lacks events. Nothing of the transaction was committed; read it again.
     BrokenStream {
         /// `host:port`.
@@ -196,22 +186,6 @@ pub enum Error {
         table: String,
         reason: String,
     },
-}
-
-#[derive(Clone, Debug, strum::Display)]
-pub enum StartOver {
-    #[strum(to_string = "the writers of a table have changed during its resynchronization")]
-    WritersChanged,
-    /// The next stream writes the table with SQL, which fires the tool's triggers.
-    #[strum(to_string = "pt-online-schema-change has begun to alter {0} on the target")]
-    OnlineChangeBegan(TableName),
-    #[strum(to_string = "the columns of {0} have been altered on the target")]
-    ColumnsAltered(TableName),
-    #[strum(to_string = "the read of a table without a key gave way to another session, and must begin again")]
-    KeylessReadYielded,
-    /// The sink gives up the rebuild of this target table.
-    #[strum(to_string = "a change could not be applied to both {0} and its rebuilt table")]
-    RebuildFailed(TableName),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -379,14 +353,14 @@ impl Error {
     }
 
     /// `expected` is the condition under which the job continues.
-    pub(crate) fn waiting(object: impl Into<String>, awaited: impl Display, expected: &str, fix: impl Into<Action>) -> Self {
+    pub(crate) fn blocked(object: impl Into<String>, awaited: impl Display, expected: &str, fix: impl Into<Action>) -> Self {
         let diagnostic = Diagnostic::stating(
             ErrorCode::WaitingForTransaction,
             object,
             format!("waiting for {awaited}"),
             fix,
         );
-        Self::Waiting(Box::new(diagnostic.with_detail(format!("expected {expected}"))))
+        Self::Blocked(Box::new(diagnostic.with_detail(format!("expected {expected}"))))
     }
 
     pub(crate) fn failover(sentence: impl Into<Redactable>, fix: impl Into<Action>) -> Self {
@@ -419,8 +393,7 @@ impl Error {
             | Self::TimedOut { .. }
             | Self::WrongPredecessor { .. }
             | Self::BrokenStream { .. }
-            | Self::StartOver(_)
-            | Self::Waiting(_) => Disposition::Retry,
+            | Self::Blocked(_) => Disposition::Retry,
             // These errors may resolve without intervention: another login refills the server's password cache, and TLS may be
             // restored.
             Self::UnprovenServer { .. } | Self::PinMismatch { .. } | Self::TlsWithdrawn { .. } => Disposition::Retry,
@@ -435,7 +408,6 @@ impl Error {
             | Self::Refused(_)
             | Self::ForeignProgress { .. }
             | Self::DdlFailed { .. }
-            | Self::UniqueKeysBlock { .. }
             | Self::NotSkippable { .. }
             | Self::BadRow { .. } => Disposition::Fatal,
         }
@@ -517,7 +489,7 @@ impl Error {
     /// Describes the error for users.
     pub fn diagnostic(&self) -> Diagnostic {
         match self {
-            Self::Unsuitable(diagnostic) | Self::Refused(diagnostic) | Self::Waiting(diagnostic) | Self::Failover(diagnostic) => {
+            Self::Unsuitable(diagnostic) | Self::Refused(diagnostic) | Self::Blocked(diagnostic) | Self::Failover(diagnostic) => {
                 Diagnostic::clone(diagnostic)
             }
             Self::Secret(error) => error.diagnostic(),
@@ -618,15 +590,6 @@ impl Error {
                 "",
                 REPORT,
             ),
-            Self::UniqueKeysBlock { .. } => Diagnostic::stating(
-                ErrorCode::Unsuitable,
-                "target",
-                "a stale row has the same unique value",
-                REPORT,
-            ),
-            Self::StartOver(reason) => {
-                Diagnostic::stating(ErrorCode::StreamEnded, "stream", reason.to_string(), Remedy::Automatic)
-            }
             &Self::FenceLost { held, found } => LostFence { held, found }.diagnostic(),
             Self::FencedOut { epoch, by } => Diagnostic::stating(
                 ErrorCode::FencedOut,

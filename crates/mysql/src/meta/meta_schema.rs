@@ -113,7 +113,7 @@ pub(crate) async fn read_older_job(session: &mut Session, schema: &str, job: &st
         return Ok(None);
     };
     match session.first(facts.older_job_query(schema, job)).await {
-        Err(error) if is_missing_object(&error) => Err(Error::waiting(
+        Err(error) if is_missing_object(&error) => Err(Error::blocked(
             format!("schema {schema}"),
             "another peer to upgrade it",
             "a meta schema in the current format",

@@ -35,7 +35,7 @@ impl ObjectLock {
         if session.get_lock(&self.name(meta_schema, job), LOCK_WAIT).await? {
             return Ok(());
         }
-        Err(Error::waiting(
+        Err(Error::blocked(
             session.address(),
             "another session that is changing the job's schemas, views or stored programs",
             "that session to finish",

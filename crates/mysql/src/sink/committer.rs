@@ -19,6 +19,7 @@ use crate::sink::ownership::conflict_store::RecordedConflicts;
 use crate::sink::ownership::progress_commit::COMMIT_TIMEOUT;
 use crate::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::sink::rows::statement::{CheckedStatement, StatementLimits};
+use crate::sink::start_over::WriteHalt;
 
 /// Number of attempts for a transaction that is blocked by locks. Each attempt waits 2 s. A longer block is assumed to need an
 /// operator's attention.
@@ -190,7 +191,7 @@ impl Committer {
     pub(crate) async fn commit(&mut self, inside: &[String], next: NextProgress, commit_us: u64) -> Result<Seq, Error> {
         match self.try_commit(&[], inside, next, commit_us).await {
             Ok(seq) => Ok(seq),
-            Err(failure) => Err(self.owner.explain(failure, &[]).await),
+            Err(failure) => Err(self.owner.explain_without_rows(failure).await),
         }
     }
 
@@ -210,7 +211,7 @@ impl Committer {
         match updated {
             Ok(()) => Ok(self.confirm(next)),
             Err(error) if error.is_lock_conflict() => self.commit(&[], next, commit_us).await,
-            Err(error) => Err(self.owner.explain(GroupFailure::Commit(error), &[]).await),
+            Err(error) => Err(self.owner.explain_without_rows(GroupFailure::Commit(error)).await),
         }
     }
 
@@ -262,7 +263,7 @@ impl Committer {
         };
         match deleted {
             Ok(()) => self.commit_after_clearing(next).await,
-            Err(error) => Err(self.abort(GroupFailure::Other(error)).await),
+            Err(error) => Err(self.abort_clearing(error.into()).await),
         }
     }
 
@@ -271,21 +272,26 @@ impl Committer {
     pub(crate) async fn commit_after_clearing(&mut self, next: NextProgress) -> Result<Seq, Error> {
         match self.commit_open(self.progress.conflicts().clone(), next, 0).await {
             Ok(seq) => Ok(seq),
-            Err(failure) => {
-                let error = self.owner.explain(failure, &[]).await;
-                Err(self.abort(GroupFailure::Other(error)).await)
-            }
+            Err(failure) => Err(self.abort_clearing(failure).await),
         }
     }
 
+    async fn abort_clearing(&mut self, failure: GroupFailure) -> Error {
+        let failure = self.rollback_after(failure).await;
+        self.owner.explain_without_rows(failure).await
+    }
+
     /// Rolls back a transaction that spans several calls, and returns the cause of its failure.
-    pub(crate) async fn abort(&mut self, failure: GroupFailure) -> Error {
-        if !failure.error().is_some_and(Error::is_connection_gone)
-            && let Err(error) = self.rollback().await
-        {
-            return error;
-        }
+    pub(crate) async fn abort(&mut self, failure: GroupFailure) -> WriteHalt {
+        let failure = self.rollback_after(failure).await;
         self.owner.explain(failure, &[]).await
+    }
+
+    async fn rollback_after(&mut self, failure: GroupFailure) -> GroupFailure {
+        if failure.error().is_some_and(Error::is_connection_gone) {
+            return failure;
+        }
+        self.rollback().await.map_or_else(GroupFailure::Other, |()| failure)
     }
 
     /// Closes the connection that writes rows. The caller may still release the owner.

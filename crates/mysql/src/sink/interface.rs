@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ApplyJob, ItemReceiver, Sink, SinkMeter, SinkReporter, StreamEnd};
 use peer_replication::diagnostic::Diagnostic;
+use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, JobId, NodeId, SourceEpoch};
 use peer_replication::job::JobSpec;
 use peer_replication::ownership::AcquireRequest;
@@ -13,11 +14,12 @@ use peer_replication::stream::Progress;
 use peer_schema::sql::name::TableName;
 use tokio_util::sync::CancellationToken;
 
-use crate::error::{Error, StartOver};
+use crate::error::Error;
 use crate::session::Session;
 use crate::sink::applier::Applier;
 use crate::sink::ddl::pending_indexes::relax_unique_keys;
 use crate::sink::ownership::store::Ownership;
+use crate::sink::start_over::{StartOver, StreamHalt, WriteHalt};
 use crate::sink::tables::doubtful_checks;
 use crate::sink::target::Target;
 use crate::sink::target_server::TargetSpec;
@@ -88,20 +90,21 @@ impl Sink for Target {
     ) -> Result<StreamEnd, FlowError> {
         let were_needed = self.tables().needs_full_images();
         let ended = Applier::new(self, job, report).run(items, stop).await;
-        let error = ended.as_ref().err().and_then(FlowError::database_error);
+        let halt = ended.as_ref().err();
+        let error = halt.and_then(WriteHalt::error).and_then(FlowError::database_error);
         self.conflict_state().forget_tables();
         if error.is_some_and(Error::is_read_only) {
             self.committer().owner().require_primary().await?;
         }
-        if let Some(Error::UniqueKeysBlock { table, keys }) = error {
+        if let Some(WriteHalt::StartOver(StartOver::UniqueKeysBlock { table, keys })) = halt {
             self.large().abort().await?;
             report.meter().set_large_transaction(None);
             relax_unique_keys(*table, keys, self.committer()).await?;
             return Ok(StreamEnd::SchemaChanged);
         }
-        if let Some((table, error)) = error.and_then(|error| Some((failed_rebuild(error)?, error))) {
+        if let Some((table, reason)) = halt.and_then(failed_rebuild) {
             self.large().abort().await?;
-            if self.online_changes().give_up(table, &error.message()).await? {
+            if self.online_changes().give_up(table, &reason).await? {
                 report.meter().set_large_transaction(None);
                 return Ok(StreamEnd::SchemaChanged);
             }
@@ -111,7 +114,7 @@ impl Sink for Target {
             report.meter().set_large_transaction(None);
             return Ok(StreamEnd::SchemaChanged);
         }
-        match ended {
+        match ended.map_err(FlowError::from) {
             Err(error) if self.tables().needs_full_images() && !were_needed => {
                 report.meter().set_large_transaction(None);
                 Ok(StreamEnd::FullImagesNeeded(error))
@@ -127,7 +130,12 @@ impl Sink for Target {
             meter.copied(&row);
         }
         let maintained = self.maintain(true).await;
-        if maintained.as_ref().is_err_and(Error::is_read_only) {
+        if maintained
+            .as_ref()
+            .err()
+            .and_then(WriteHalt::error)
+            .is_some_and(Error::is_read_only)
+        {
             self.committer().owner().require_primary().await?;
         }
         Ok(maintained?)
@@ -142,11 +150,14 @@ impl Sink for Target {
     }
 }
 
-/// Returns the target table whose rebuild, if it has one, may be the cause of `error`.
-fn failed_rebuild(error: &Error) -> Option<&TableName> {
-    match error {
-        Error::StartOver(StartOver::RebuildFailed(table)) => Some(table),
-        Error::Server { table, .. } if error.is_out_of_space() => table.as_deref(),
-        _ => None,
+/// Returns the target table whose rebuild, if it has one, may be the cause of `halt`, and the reason.
+fn failed_rebuild(halt: &StreamHalt) -> Option<(&TableName, Redactable)> {
+    match halt {
+        WriteHalt::StartOver(reason @ StartOver::RebuildFailed(table)) => Some((table, reason.diagnostic().one_line())),
+        WriteHalt::StartOver(_) => None,
+        WriteHalt::Failed(error) => match error.database_error()? {
+            error @ Error::Server { table, .. } if error.is_out_of_space() => Some((table.as_deref()?, error.message())),
+            _ => None,
+        },
     }
 }

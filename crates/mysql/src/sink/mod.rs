@@ -19,6 +19,7 @@ mod primary_watch;
 pub mod rows;
 mod session_pool;
 mod site_watch;
+pub mod start_over;
 mod table_manager;
 pub mod tables;
 mod target;

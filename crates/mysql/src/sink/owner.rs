@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::sink::ownership::inherited_rows;
+use crate::sink::start_over::WriteHalt;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
 use peer_replication::job::database::address;
@@ -271,8 +272,9 @@ impl Owner {
     }
 
     /// Returns the cause of a failed transaction, which has already been rolled back.
-    pub(crate) async fn explain(&mut self, failure: GroupFailure, statements: &[CheckedStatement]) -> Error {
-        match failure {
+    pub(crate) async fn explain(&mut self, failure: GroupFailure, statements: &[CheckedStatement]) -> WriteHalt {
+        WriteHalt::Failed(match failure {
+            GroupFailure::StartOver(reason) => return reason.into(),
             GroupFailure::Commit(error) if error.server_code() == Some(REFUSED) => match self.rejection_cause().await {
                 Ok(lost) | Err(lost) => lost,
             },
@@ -289,6 +291,14 @@ impl Owner {
                 let found = found.map_or_else(|| "an unexpected number of".to_owned(), |found| found.to_string());
                 self.unexpected(format!("{found} rows affected by {operation}"), format!("{expected} rows"))
             }
+        })
+    }
+
+    /// Like `explain`, for a transaction that has written no changes of the stream, and so has no reason to start over.
+    pub(crate) async fn explain_without_rows(&mut self, failure: GroupFailure) -> Error {
+        match self.explain(failure, &[]).await {
+            WriteHalt::Failed(error) => error,
+            WriteHalt::StartOver(reason) => self.unexpected(reason.to_string(), "a transaction without rows"),
         }
     }
 

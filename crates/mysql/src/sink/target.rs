@@ -25,6 +25,7 @@ use crate::sink::ddl::online_changes::{OnlineChangeState, OnlineChanges};
 use crate::sink::ddl::pending_indexes::{IndexBuild, PendingIndexes};
 use crate::sink::ddl::{copy_events, schema_change, table_set};
 use crate::sink::owner::Owner;
+use crate::sink::start_over::WriteHalt;
 use crate::sink::table_manager::TableManager;
 use crate::sink::target_server::TargetSpec;
 use crate::sink::target_tables::TargetTables;
@@ -194,13 +195,13 @@ impl Target {
     }
 
     /// Commits a group of whole transactions. Nothing may be in flight.
-    pub async fn apply_group(&mut self, group: &Group) -> Result<Seq, Error> {
+    pub async fn apply_group(&mut self, group: &Group) -> Result<Seq, WriteHalt> {
         self.queue.count_serial_group();
         self.writer().apply_group(group).await
     }
 
     /// Commits a chunk of the copy. Nothing may be in flight.
-    pub async fn apply_chunk(&mut self, chunk: &Chunk) -> Result<Seq, Error> {
+    pub async fn apply_chunk(&mut self, chunk: &Chunk) -> Result<Seq, WriteHalt> {
         self.queue.count_serial_chunk();
         self.writer().apply_chunk(chunk).await
     }
@@ -243,7 +244,7 @@ impl Target {
 
     /// Returns the work that has been committed, in order. After a failure, all work in flight is reapplied serially and
     /// returned.
-    pub async fn completed(&mut self) -> Result<Vec<CompletedWork>, Error> {
+    pub async fn completed(&mut self) -> Result<Vec<CompletedWork>, WriteHalt> {
         let mut writer = TransactionWriter::new(&mut self.committer, &mut self.tables, &mut self.conflicts);
         self.queue.completed(&mut writer).await
     }
@@ -269,14 +270,14 @@ impl Target {
 
     /// Closes the connections that have been idle for a while, and checks that the job is still owned. Call it at least every 5 s,
     /// even while a large transaction is open. `is_between` means that nothing is in flight and no transaction is open.
-    pub async fn maintain(&mut self, is_between: bool) -> Result<(), Error> {
+    pub async fn maintain(&mut self, is_between: bool) -> Result<(), WriteHalt> {
         self.committer.check_tenure()?;
         self.online.wake();
         self.large().collect_finished().await?;
         if is_between {
             self.committer.close_idle().await?;
         }
-        self.queue.pool_mut().close_idle(self.committer.owner()).await
+        Ok(self.queue.pool_mut().close_idle(self.committer.owner()).await?)
     }
 
     pub(super) async fn release_fence(mut self) -> Result<(), Error> {

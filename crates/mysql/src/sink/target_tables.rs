@@ -33,6 +33,7 @@ use crate::sink::rows::generated_check::{GeneratedCheck, SIZE_CHECK};
 use crate::sink::rows::rebuild_sql::RebuildSql;
 use crate::sink::rows::row_events::{RowEvents, is_row_event};
 use crate::sink::rows::statement::{CheckedStatement, DISJUNCTS_MAX, StatementLimits, TableSql};
+use crate::sink::start_over::WriteHalt;
 use crate::sink::tables::triggers;
 use crate::source::chunks::chunk_reader::filter_sql;
 
@@ -529,7 +530,7 @@ impl TargetTables {
         group: &Group,
         rows_min: usize,
         limits: StatementLimits,
-    ) -> Result<Vec<CheckedStatement>, Error> {
+    ) -> Result<Vec<CheckedStatement>, WriteHalt> {
         group_statements(&group.tables, |id| self.get(id), rows_min, limits, self.policy.check)
     }
 
@@ -538,7 +539,7 @@ impl TargetTables {
         &self,
         changes: impl Iterator<Item = &'a Change>,
         limits: StatementLimits,
-    ) -> Result<Vec<CheckedStatement>, Error> {
+    ) -> Result<Vec<CheckedStatement>, WriteHalt> {
         let mut effect = NetEffect::default();
         for change in changes {
             let pushed = effect.push(&self.folding, self.folding.canonicalize(change.clone()));
@@ -682,7 +683,7 @@ pub(crate) fn group_statements<'a>(
     rows_min: usize,
     limits: StatementLimits,
     check: RowCheck,
-) -> Result<Vec<CheckedStatement>, Error> {
+) -> Result<Vec<CheckedStatement>, WriteHalt> {
     let Some(first) = effects.first() else { return Ok(Vec::new()) };
     let mut statements = Vec::new();
     for effect in table(first.table)?.cascade_keys.coalesce(effects) {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use itertools::Itertools;
+use peer_flow::error::FlowError;
 use peer_flow::join::unwrap_join;
 use peer_replication::copy::{CopyState, CopyTable, ReadRows, chunk_parts};
 use peer_replication::diagnostic::Disposition;
@@ -25,7 +26,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
 use crate::connector::Database;
-use crate::error::{Error, StartOver};
+use crate::error::Error;
 use crate::source::binlog::positions::binlog_end;
 use crate::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
 use crate::source::chunks::scan::ScanRequest;
@@ -274,7 +275,7 @@ impl ChunkTasks {
     /// # Errors
     /// A connection failed or leads to a different server, or a scan that cannot resume was interrupted. The next stream resets
     /// that table.
-    pub async fn next(&mut self, copy: &CopyState, takes_pieces: bool) -> Result<Option<(SchemaId, ReadOutcome)>, Error> {
+    pub async fn next(&mut self, copy: &CopyState, takes_pieces: bool) -> Result<Option<(SchemaId, ReadOutcome)>, FlowError> {
         self.scans.retain(|id, _| copy.table(*id).is_some_and(CopyTable::is_open));
         let scans = &mut self.scans;
         let delivered = std::future::poll_fn(|context| {
@@ -294,7 +295,11 @@ impl ChunkTasks {
         let can_resume = |id| !copy.table(id).is_some_and(CopyTable::is_partly_emitted);
         let done = match ended {
             Ok(done) if can_resume(done.table) => done,
-            Ok(_) => return Err(Error::StartOver(StartOver::KeylessReadYielded)),
+            Ok(_) => {
+                return Err(FlowError::interrupted(
+                    "the read of a table without a key gave way to another session, and must begin again",
+                ));
+            }
             Err(FailedRead {
                 table,
                 error,
@@ -304,7 +309,7 @@ impl ChunkTasks {
                 self.doubts.push((position, *error));
                 return Ok(Some((table, ReadOutcome::Discarded)));
             }
-            Err(failed) => return Err(*failed.error),
+            Err(failed) => return Err((*failed.error).into()),
         };
         self.idle.extend(done.readers);
         match done.answer {

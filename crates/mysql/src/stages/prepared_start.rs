@@ -30,7 +30,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// the GTIDs of the transactions that are still prepared, which must be excluded from the job's initial GTID set.
 ///
 /// # Errors
-/// `Waiting` if a transaction neither ends nor is found in the binlog; or the transactions cannot be listed.
+/// `Blocked` if a transaction neither ends nor is found in the binlog; or the transactions cannot be listed.
 pub(crate) async fn await_prepared(
     session: &mut Session,
     search: &PreparedSearch,
@@ -110,14 +110,14 @@ async fn list(session: &mut Session) -> Result<Vec<Xid>, Error> {
 /// Finds the GTIDs of the prepared transactions `open` in the binlog.
 ///
 /// # Errors
-/// `Waiting` if the binlog no longer contains them.
+/// `Blocked` if the binlog no longer contains them.
 pub(crate) async fn find_gtids(session: &mut Session, search: &PreparedSearch, open: &[Xid]) -> Result<TransactionSet, Error> {
     if let Some(found) = search.find(session, open).await? {
         return Ok(found);
     }
     let names: Vec<String> = open.iter().map(|xid| format!("`{xid}`")).collect();
     let xids: Vec<String> = open.iter().map(ToString::to_string).collect();
-    Err(Error::waiting(
+    Err(Error::blocked(
         session.address().to_owned(),
         format!("prepared XA transactions {}", names.join(", ")),
         "XA COMMIT or XA ROLLBACK for each of these transactions, because their rows are neither visible to the copy \

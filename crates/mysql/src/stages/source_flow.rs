@@ -209,7 +209,7 @@ impl SourceStages<'_> {
             let mut durable = self.watches.requests.durable.subscribe();
             tokio::select! {
                 _ = durable.wait_for(|durable| durable.seq > 0) => {}
-                Err(error) = join_next(&mut clock) => return Err(error.into()),
+                Err(error) = join_next(&mut clock) => return Err(error),
             }
             self.check_circular(&start.tables, &start.target_uuid).await?;
         }
@@ -238,7 +238,7 @@ impl SourceStages<'_> {
                 Ok(()) = updates.changed(), if next_scope.is_some() && !clearance.withheld().is_empty() => {
                     return Err(FlowError::Ended("the job was updated"));
                 }
-                Err(error) = join_next(&mut clock) => return Err(error.into()),
+                Err(error) = join_next(&mut clock) => return Err(error),
                 Ok(()) = resumptions.changed() => {}
                 never = skipped => match never {},
             }

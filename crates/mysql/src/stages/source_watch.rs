@@ -5,8 +5,9 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use peer_flow::error::FlowError;
 use peer_flow::source::{SourceHeartbeat, SourceWatches};
-use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
+use peer_replication::diagnostic::{Action, Diagnostic};
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::scope::SecretLimits;
@@ -30,7 +31,7 @@ pub(super) async fn start(
     limits: Option<SecretLimits>,
     form: PositionForm,
     watches: &SourceWatches,
-) -> Result<impl Future<Output = Result<Infallible, Error>> + use<>, Error> {
+) -> Result<impl Future<Output = Result<Infallible, FlowError>> + use<>, Error> {
     if spec.has_loop_guard() {
         source.cover_loop_guard();
     }
@@ -44,18 +45,18 @@ pub(super) async fn start(
             let poll = source.poll_after(polled_at).await?;
             polled_at = poll.began_at;
             if poll.revoked_at > Some(started_at) {
-                return Err(reopen("the source's account has lost a privilege"));
+                return Err(FlowError::interrupted("the source's account has lost a privilege"));
             }
             if let Some(coverage) = &poll.coverage {
                 let connector = source.dumps().database().connector();
                 credentials::permit(connector, &spec, Task::Source)?;
                 if credentials::secret_limits(connector, &spec)? != limits {
-                    return Err(reopen("the limits of the source's secret have changed"));
+                    return Err(FlowError::interrupted("the limits of the source's secret have changed"));
                 }
                 coverage.require(&spec)?;
             }
             if !out.borrow().executed.is_subset_of(&poll.heartbeat.executed) {
-                return Err(moved_backwards(&spec));
+                return Err(moved_backwards(&spec).into());
             }
             publish(&out, &warning, poll.heartbeat.clone(), poll.warning.clone());
         }
@@ -72,16 +73,6 @@ fn publish(
     heartbeat.doubt = heartbeat.doubt.or_else(|| warning.take_if(|warning| is_urgent(warning.code)));
     warnings.send_replace(warning);
     heartbeats.send_replace(heartbeat);
-}
-
-/// Ends the stream, so that the next one decides again what it may send.
-fn reopen(reason: &str) -> Error {
-    Error::Waiting(Box::new(Diagnostic::stating(
-        ErrorCode::StreamEnded,
-        "stream",
-        reason,
-        Action::nothing("The stream is opened again."),
-    )))
 }
 
 fn moved_backwards(spec: &JobSpec) -> Error {

@@ -1,7 +1,6 @@
 //! Applies the chunks of a copy and the steps of a resynchronization, and finishes the tables that they complete.
 
 use peer_flow::byte_channel::SizedItem;
-use peer_flow::error::FlowError;
 use peer_flow::sink::{ItemReceiver, ReceivedItem};
 use peer_replication::stream::{Chunk, Item, ResyncStep, StepContent, TransactionSet};
 use peer_schema::table::{SchemaId, SourceTable};
@@ -11,6 +10,7 @@ use crate::schema::inspect::TABLES_PER_BATCH;
 use crate::sink::applier::comparer::Comparer;
 use crate::sink::applier::pipeline::ApplyPipeline;
 use crate::sink::rows::chunk_rows;
+use crate::sink::start_over::StreamHalt;
 use crate::sink::writer::Work;
 
 /// For a chunk up to this size, a commit of its own would cost more than its rows (an estimate).
@@ -26,7 +26,7 @@ pub(super) async fn apply(
     chunk: Chunk,
     credit: u64,
     items: &mut ItemReceiver,
-) -> Result<(), FlowError> {
+) -> Result<(), StreamHalt> {
     if !pipeline.queue().has_chunks() {
         pipeline.commit_all().await?;
     }
@@ -55,7 +55,7 @@ async fn with_following_chunks(
     pipeline: &mut ApplyPipeline<'_>,
     first: Chunk,
     items: &mut ItemReceiver,
-) -> Result<Vec<Chunk>, FlowError> {
+) -> Result<Vec<Chunk>, StreamHalt> {
     if !is_batchable(pipeline, &first) {
         return Ok(vec![first]);
     }
@@ -91,7 +91,7 @@ pub(super) async fn resync(
     pipeline: &mut ApplyPipeline<'_>,
     comparer: &mut Comparer,
     step: &ResyncStep,
-) -> Result<(), FlowError> {
+) -> Result<(), StreamHalt> {
     if pipeline.target().conflict_state().stale().is_invalidated() {
         return Ok(());
     }
@@ -114,7 +114,7 @@ pub(super) async fn resync(
     Ok(())
 }
 
-pub(super) async fn reset(pipeline: &mut ApplyPipeline<'_>, id: SchemaId) -> Result<(), FlowError> {
+pub(super) async fn reset(pipeline: &mut ApplyPipeline<'_>, id: SchemaId) -> Result<(), StreamHalt> {
     pipeline.commit_empty().await?;
     pipeline.target().conflict_state().stale().forget(id);
     let at = pipeline.target().committer().committed().copy_at(id)?;
@@ -130,7 +130,7 @@ pub(super) async fn reset(pipeline: &mut ApplyPipeline<'_>, id: SchemaId) -> Res
 }
 
 /// Replaces live tables with their completed staging tables. Nothing may be in flight.
-pub(super) async fn swap_staged_tables(pipeline: &mut ApplyPipeline<'_>) -> Result<(), FlowError> {
+pub(super) async fn swap_staged_tables(pipeline: &mut ApplyPipeline<'_>) -> Result<(), StreamHalt> {
     loop {
         let progress = pipeline.progress();
         let is_done = |table: &SourceTable| progress.copy.iter().any(|row| row.is_done && row.table == table.name);
@@ -149,7 +149,7 @@ pub(super) async fn swap_staged_tables(pipeline: &mut ApplyPipeline<'_>) -> Resu
 }
 
 /// Commits a finished index build, or starts the build for the next table.
-pub(super) async fn build_pending_indexes(pipeline: &mut ApplyPipeline<'_>) -> Result<(), FlowError> {
+pub(super) async fn build_pending_indexes(pipeline: &mut ApplyPipeline<'_>) -> Result<(), StreamHalt> {
     pipeline.commit_all().await?;
     pipeline.target().close_spare_connections().await?;
     let indexed = pipeline.target().build_pending_indexes().await?;

@@ -23,6 +23,7 @@ use crate::error::Error;
 use crate::sink::conflicts::local_writes::ChangeKind;
 use crate::sink::conflicts::stale_tables::StaleTable;
 use crate::sink::rows::statement::{DISJUNCTS_MAX, TableSql};
+use crate::sink::start_over::WriteHalt;
 use crate::sink::tables::ddl_session::STATEMENT_TIMEOUT;
 use crate::sink::target::Target;
 use crate::source::chunks::chunk_reader::{ChunkReader, force_index};
@@ -79,7 +80,7 @@ impl Comparer {
     }
 
     /// Carries out a step, and returns the answer if it has one. Nothing may be in flight.
-    pub(crate) async fn apply(&mut self, step: &ResyncStep, target: &mut Target) -> Result<Option<ResyncAnswer>, Error> {
+    pub(crate) async fn apply(&mut self, step: &ResyncStep, target: &mut Target) -> Result<Option<ResyncAnswer>, WriteHalt> {
         let chunk = &step.chunk;
         let stale = target.resolver().stale_table(chunk.table, |stale| match step.content {
             StepContent::Summary(_) => stale.set_summarized(chunk.high.as_ref()),
@@ -129,7 +130,7 @@ impl Comparer {
 
     /// Ends a table whose ranges did not show every row. The source's rows have all been written, so any that still overflows is
     /// surplus. If the order differs, the other surplus rows can only be counted.
-    async fn finish_unread_rows(&mut self, step: &ResyncStep, stale: &StaleTable, target: &mut Target) -> Result<(), Error> {
+    async fn finish_unread_rows(&mut self, step: &ResyncStep, stale: &StaleTable, target: &mut Target) -> Result<(), WriteHalt> {
         let owned = format!("({})", stale.owned_rows);
         let name = &stale.table.name;
         let rows_where = |condition: &str| format!("{} WHERE {condition}", quote::base_table(name));
@@ -137,7 +138,7 @@ impl Comparer {
         let mut left = self.count(&rows_where(&overflowing), target).await?;
         let mut deleted = 0;
         if left > 0 && stale.on_surplus == SurplusRows::Unconfirmed {
-            return Err(Error::refused(ProtectedRows::Unconfirmed.diagnostic(&stale.table.name)));
+            return Err(Error::refused(ProtectedRows::Unconfirmed.diagnostic(&stale.table.name)).into());
         }
         if left > 0 && stale.on_surplus == SurplusRows::Deleted && !target.committer().owner().has_loop_guard() {
             target.resolver().require_ownership(step.chunk.table).await?;
@@ -192,7 +193,7 @@ impl Comparer {
         listing: ListingMatch<'_>,
         stale: &StaleTable,
         target: &mut Target,
-    ) -> Result<Bytes, Error> {
+    ) -> Result<Bytes, WriteHalt> {
         let chunk = &step.chunk;
         let may_delete = matches!(stale.on_surplus, SurplusRows::Deleted | SurplusRows::Marked);
         let visit = |found: &mut Surplus<'_>, row: &Row, hash| {
@@ -234,7 +235,7 @@ impl Comparer {
             }
             if !deletes.is_empty() {
                 if stale.has_irreplaceable_rows {
-                    return Err(Error::refused(ProtectedRows::Irreplaceable.diagnostic(&stale.table.name)));
+                    return Err(Error::refused(ProtectedRows::Irreplaceable.diagnostic(&stale.table.name)).into());
                 }
                 target.resolver().require_ownership(table).await?;
                 let count = |row: &mut CopyRow| row.resync.deleted += deletes.len() as u64;
@@ -245,7 +246,7 @@ impl Comparer {
             }
         }
         if found.left > 0 && stale.on_surplus == SurplusRows::Unconfirmed {
-            return Err(Error::refused(ProtectedRows::Unconfirmed.diagnostic(&stale.table.name)));
+            return Err(Error::refused(ProtectedRows::Unconfirmed.diagnostic(&stale.table.name)).into());
         }
         if found.left > 0 {
             self.left_rows.insert(chunk.id, found.left);

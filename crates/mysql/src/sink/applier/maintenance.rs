@@ -8,7 +8,7 @@ use peer_flow::sink::{ApplyJob, SinkMeter};
 use peer_flow::timer::next_aligned;
 use tokio::time::{Instant, sleep_until};
 
-use crate::error::Error;
+use crate::sink::start_over::WriteHalt;
 use crate::sink::target::Target;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ impl Maintenance {
         job: &ApplyJob,
         meter: &SinkMeter,
         is_between: bool,
-    ) -> Result<(), Error> {
+    ) -> Result<(), WriteHalt> {
         let now = Instant::now();
         self.due_at = next_aligned(POLL_INTERVAL);
         meter.set_writer_limit(target.queue().pool().writer_limit());

@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::sink::applier::comparer::Comparer;
 use crate::sink::applier::pipeline::{ApplyEvent, ApplyPipeline};
+use crate::sink::start_over::StreamHalt;
 use crate::sink::tables::events;
 use crate::sink::target::{Target, TargetEvent};
 
@@ -51,7 +52,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Applies items until the stream ends, the target fails or `stop` is cancelled. A commit in progress is completed.
-    pub(crate) async fn run(mut self, mut items: ItemReceiver, stop: &CancellationToken) -> Result<StreamEnd, FlowError> {
+    pub(crate) async fn run(mut self, mut items: ItemReceiver, stop: &CancellationToken) -> Result<StreamEnd, StreamHalt> {
         let job = self.pipeline.job();
         self.pipeline.target().tables().set_policy(job.limits.conflict_policy());
         self.pipeline.target().table_manager().check_lost_rows(job).await?;
@@ -62,7 +63,7 @@ impl<'a> Applier<'a> {
         self.prepare_tables(&mut items, stop).await?;
         loop {
             if self.pipeline.job().ends_with_copy(self.pipeline.progress()) && self.pipeline.progress().is_copied() {
-                return Err(FlowError::Completed);
+                return Err(FlowError::Completed.into());
             }
             let has_caught_up = items.is_empty() && !items.is_closed();
             self.pipeline.submit_due(&items).await?;
@@ -132,7 +133,7 @@ impl<'a> Applier<'a> {
 
     /// Makes the tables ready for rows. Existing rows are removed only when the next item has arrived, which shows that the source
     /// task has passed its checks. Does nothing if the stream ends or is stopped before then.
-    async fn prepare_tables(&mut self, items: &mut ItemReceiver, stop: &CancellationToken) -> Result<(), FlowError> {
+    async fn prepare_tables(&mut self, items: &mut ItemReceiver, stop: &CancellationToken) -> Result<(), StreamHalt> {
         while self.needs_clearing() {
             tokio::select! {
                 biased;
@@ -155,7 +156,7 @@ impl<'a> Applier<'a> {
         received: ReceivedItem,
         items: &mut ItemReceiver,
         stop: &CancellationToken,
-    ) -> Result<Option<SchemaId>, FlowError> {
+    ) -> Result<Option<SchemaId>, StreamHalt> {
         let ReceivedItem { item, credit } = received;
         // The futures of rare cases are boxed, here and in the submodules, to keep this future small. It is copied for each
         // transaction.
@@ -164,7 +165,8 @@ impl<'a> Applier<'a> {
                 return Err(FlowError::out_of_order(
                     "a transaction",
                     "the start of the stream, because the target has no saved progress",
-                ));
+                )
+                .into());
             }
             Item::Txn(part) => return transactions::apply(&mut self.pipeline, part, credit, items, stop).await,
             Item::Chunk(chunk) => Box::pin(chunks::apply(&mut self.pipeline, chunk, credit, items)).await?,
@@ -173,7 +175,7 @@ impl<'a> Applier<'a> {
         Ok(None)
     }
 
-    async fn apply_serially(&mut self, item: Item, credit: u64, stop: &CancellationToken) -> Result<(), FlowError> {
+    async fn apply_serially(&mut self, item: Item, credit: u64, stop: &CancellationToken) -> Result<(), StreamHalt> {
         self.pipeline.commit_all().await?;
         self.pipeline.add_credit(credit);
         if matches!(item, Item::Ddl(_) | Item::Scope(_)) {
@@ -208,23 +210,20 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    async fn register_table(&mut self, id: SchemaId, mut table: SourceTable) -> Result<(), FlowError> {
+    async fn register_table(&mut self, id: SchemaId, mut table: SourceTable) -> Result<(), StreamHalt> {
         if let Some(first) = &mut self.first_tables {
             self.pipeline.grouper().set_table(id, table.on_target());
             match id.0 as usize {
                 at if at < first.len() => first[at] = table,
                 at if at == first.len() => first.push(table),
                 at => {
-                    return Err(FlowError::out_of_order(
-                        format!("table {at}"),
-                        "tables numbered from 0 without a gap",
-                    ));
+                    return Err(FlowError::out_of_order(format!("table {at}"), "tables numbered from 0 without a gap").into());
                 }
             }
             return Ok(());
         }
         if id.0 as usize > self.pipeline.progress().tables.len() {
-            return Err(FlowError::out_of_order(format!("table {}", id.0), "a table of the job"));
+            return Err(FlowError::out_of_order(format!("table {}", id.0), "a table of the job").into());
         }
         let known = self.pipeline.progress().tables.get(id.0 as usize);
         // Keep the local state, because the source task is not notified when a staging table is swapped in.
@@ -243,9 +242,9 @@ impl<'a> Applier<'a> {
         self.pipeline.find_row_event_tables().await
     }
 
-    async fn start(&mut self, first: Progress, copy: &[CopyPlan]) -> Result<(), FlowError> {
+    async fn start(&mut self, first: Progress, copy: &[CopyPlan]) -> Result<(), StreamHalt> {
         let Some(tables) = self.first_tables.take() else {
-            return Err(FlowError::out_of_order("a start", "no start: the target has progress"));
+            return Err(FlowError::out_of_order("a start", "no start: the target has progress").into());
         };
         let job = self.pipeline.job();
         events::require_none(self.pipeline.target().committer().owner(), &job.spec, &tables).await?;

@@ -6,6 +6,7 @@ use peer_flow::byte_channel::SizedItem;
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ApplyJob, Committed, ItemReceiver, ReceivedItem, Sink, SinkMeter, SinkReporter};
 use peer_replication::apply::{ChangeTally, Group, Grouper};
+use peer_replication::contract::detached_keys;
 use peer_replication::ids::Seq;
 use peer_replication::job::Risk;
 use peer_replication::stream::{BinlogPosition, Chunk, CopyRow, Progress, TransactionSet, TxnPart};
@@ -13,6 +14,7 @@ use peer_schema::table::SchemaId;
 use tokio_util::sync::CancellationToken;
 
 use crate::sink::applier::maintenance::Maintenance;
+use crate::sink::start_over::StreamHalt;
 use crate::sink::target::{Target, TargetEvent};
 use crate::sink::writer::empty_transactions::EmptyTransactions;
 use crate::sink::writer::{CommitQueue, Work};
@@ -122,7 +124,7 @@ impl<'a> ApplyPipeline<'a> {
         }
     }
 
-    pub(super) async fn follow_local_writes(&mut self, acknowledged: &TransactionSet) -> Result<(), FlowError> {
+    pub(super) async fn follow_local_writes(&mut self, acknowledged: &TransactionSet) -> Result<(), StreamHalt> {
         Ok(self.target.resolver().follow_local_writes(self.job, acknowledged).await?)
     }
 
@@ -143,14 +145,14 @@ impl<'a> ApplyPipeline<'a> {
         }
     }
 
-    pub(super) async fn find_row_event_tables(&mut self) -> Result<(), FlowError> {
+    pub(super) async fn find_row_event_tables(&mut self) -> Result<(), StreamHalt> {
         self.target.table_manager().find_row_event_tables().await?;
         self.accept_minimal_images();
         Ok(())
     }
 
     /// Loads the new definitions of the tables at these indexes, and forgets the tables that left the job.
-    pub(super) async fn refresh_tables(&mut self, changed: &[usize]) -> Result<(), FlowError> {
+    pub(super) async fn refresh_tables(&mut self, changed: &[usize]) -> Result<(), StreamHalt> {
         let tables = &self.target.progress().tables;
         self.grouper.truncate_tables(tables.len());
         for (id, table) in (0..)
@@ -174,21 +176,22 @@ impl<'a> ApplyPipeline<'a> {
     }
 
     /// Adopts the job's current conflict policy.
-    pub(super) async fn refresh_policy(&mut self) -> Result<(), FlowError> {
+    pub(super) async fn refresh_policy(&mut self) -> Result<(), StreamHalt> {
         let were_needed = self.target.tables().needs_full_images();
         self.target.tables().set_policy(self.job.limits.conflict_policy());
         if self.target.tables().needs_full_images() && !were_needed {
             self.complete_all().await?;
             return Err(FlowError::Ended(
                 "rows were arriving with minimal images, but the new conflict policy needs full images",
-            ));
+            )
+            .into());
         }
         self.accept_minimal_images();
         Ok(())
     }
 
     /// Ends the current group if the transaction that begins with `first` cannot be added to that group.
-    pub(super) async fn split_group_before(&mut self, first: &TxnPart) -> Result<(), FlowError> {
+    pub(super) async fn split_group_before(&mut self, first: &TxnPart) -> Result<(), StreamHalt> {
         if self.grouper.accepts(first) {
             return Ok(());
         }
@@ -199,7 +202,7 @@ impl<'a> ApplyPipeline<'a> {
     }
 
     /// Commits or submits the group if it is full or no further item is waiting.
-    pub(super) async fn submit_due(&mut self, items: &ItemReceiver) -> Result<(), FlowError> {
+    pub(super) async fn submit_due(&mut self, items: &ItemReceiver) -> Result<(), StreamHalt> {
         if self.grouper.is_empty() {
             return Ok(());
         }
@@ -221,7 +224,7 @@ impl<'a> ApplyPipeline<'a> {
     }
 
     /// Submits the group, which executes concurrently with the earlier groups.
-    async fn submit(&mut self) -> Result<(), FlowError> {
+    async fn submit(&mut self) -> Result<(), StreamHalt> {
         if let Some(group) = self.take_group() {
             self.submit_work(Work::Group(group)).await?;
         }
@@ -230,7 +233,7 @@ impl<'a> ApplyPipeline<'a> {
 
     /// Submits work to the commit queue. The flow-control credit is returned immediately, so that the source keeps sending. The
     /// queue has its own memory limit.
-    pub(super) async fn submit_work(&mut self, work: Work) -> Result<(), FlowError> {
+    pub(super) async fn submit_work(&mut self, work: Work) -> Result<(), StreamHalt> {
         let limits = &self.job.limits;
         self.target.queue_mut().set_limits(&limits.apply(), limits.in_flight_bytes());
         self.grant_credit();
@@ -241,7 +244,7 @@ impl<'a> ApplyPipeline<'a> {
     }
 
     /// Commits the group. Nothing may be in flight.
-    async fn commit(&mut self) -> Result<(), FlowError> {
+    async fn commit(&mut self) -> Result<(), StreamHalt> {
         debug_assert!(!self.grouper.is_inside_transaction(), "half a transaction is never committed");
         if self.grouper.is_empty() {
             return Ok(());
@@ -257,7 +260,7 @@ impl<'a> ApplyPipeline<'a> {
 
     /// Waits until the target's local writes have been read from its binlog. The commit must catch up with that binlog again
     /// while it holds row locks, and reading ahead here keeps that second wait short.
-    pub(super) async fn read_local_writes(&mut self) -> Result<(), FlowError> {
+    pub(super) async fn read_local_writes(&mut self) -> Result<(), StreamHalt> {
         if let Some(reading) = self.target.resolver().local_writes_caught_up().await? {
             self.with_heartbeats(reading).await?;
         }
@@ -284,7 +287,7 @@ impl<'a> ApplyPipeline<'a> {
     }
 
     /// Commits the progress of empty transactions. Nothing may be in flight.
-    pub(super) async fn commit_empty(&mut self) -> Result<(), FlowError> {
+    pub(super) async fn commit_empty(&mut self) -> Result<(), StreamHalt> {
         if let Some(group) = self.empty.take() {
             let seq = Box::pin(self.target.apply_group(&group)).await?;
             self.report_commit(seq, &TransactionSet::default(), 0, 0, Some(&group.position));
@@ -294,13 +297,13 @@ impl<'a> ApplyPipeline<'a> {
     }
 
     /// Commits everything that has been received.
-    pub(super) async fn commit_all(&mut self) -> Result<(), FlowError> {
+    pub(super) async fn commit_all(&mut self) -> Result<(), StreamHalt> {
         self.complete_all().await?;
         self.commit().await
     }
 
     /// Waits until all work in flight is committed.
-    pub(super) async fn complete_all(&mut self) -> Result<(), FlowError> {
+    pub(super) async fn complete_all(&mut self) -> Result<(), StreamHalt> {
         while !self.target.queue().is_empty() {
             tokio::select! {
                 () = self.target.queue_mut().ended() => self.completed().await?,
@@ -311,7 +314,7 @@ impl<'a> ApplyPipeline<'a> {
     }
 
     /// Reports the submitted groups and chunks that the target has finished committing.
-    pub(super) async fn completed(&mut self) -> Result<(), FlowError> {
+    pub(super) async fn completed(&mut self) -> Result<(), StreamHalt> {
         for completed in Box::pin(self.target.completed()).await? {
             match &completed.work {
                 Work::Group(group) => self.report_group(completed.seq, group, group.changes),
@@ -324,7 +327,7 @@ impl<'a> ApplyPipeline<'a> {
 
     /// Waits for `work`, which runs on a separate session and may take hours. Meanwhile, keeps the owner's other sessions alive
     /// and sends heartbeats.
-    pub(super) async fn with_heartbeats<T>(&mut self, work: impl Future<Output = T>) -> Result<T, FlowError> {
+    pub(super) async fn with_heartbeats<T>(&mut self, work: impl Future<Output = T>) -> Result<T, StreamHalt> {
         let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
@@ -335,7 +338,7 @@ impl<'a> ApplyPipeline<'a> {
     }
 
     /// Runs the periodic maintenance that is due. `is_between` means that nothing is in flight and no transaction is open.
-    pub(super) async fn maintain(&mut self, is_between: bool) -> Result<(), FlowError> {
+    pub(super) async fn maintain(&mut self, is_between: bool) -> Result<(), StreamHalt> {
         if is_between && self.empty.are_due() {
             self.commit_empty().await?;
         }
@@ -351,6 +354,9 @@ impl<'a> ApplyPipeline<'a> {
         self.report
             .meter()
             .set_tables(&self.target.progress().tables, |table| table.contract().kind());
+        self.report
+            .meter()
+            .set_table_warnings(detached_keys(&self.target.progress().tables));
     }
 
     pub(super) fn count_changes(&self, tally: &ChangeTally) {

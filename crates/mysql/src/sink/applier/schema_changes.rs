@@ -15,13 +15,14 @@ use tracing::info;
 
 use crate::error::Error;
 use crate::sink::applier::pipeline::ApplyPipeline;
+use crate::sink::start_over::{StreamHalt, WriteHalt};
 
 /// Runs a schema change, commits it, and lets the source continue.
 pub(super) async fn change_schema(
     pipeline: &mut ApplyPipeline<'_>,
     ddl: &Ddl,
     stop: &CancellationToken,
-) -> Result<(), FlowError> {
+) -> Result<(), StreamHalt> {
     pipeline.commit_empty().await?;
     pipeline.target().table_manager().reread_secret().await?;
     build_indexes(pipeline, &|row| ddl.needs_indexes(row)).await?;
@@ -76,7 +77,7 @@ pub(super) async fn change_schema(
 }
 
 /// Does one step of the work for the online schema changes that are running on the source.
-pub(super) async fn advance_online_changes(pipeline: &mut ApplyPipeline<'_>) -> Result<(), FlowError> {
+pub(super) async fn advance_online_changes(pipeline: &mut ApplyPipeline<'_>) -> Result<(), StreamHalt> {
     pipeline.commit_all().await?;
     let request = request(pipeline, DdlMode::Apply, None);
     let event_count = pipeline.job().event_count;
@@ -85,7 +86,7 @@ pub(super) async fn advance_online_changes(pipeline: &mut ApplyPipeline<'_>) -> 
 }
 
 /// Copies the remaining rows into the rebuilt table that `ddl` swaps in, if there is one. Returns false if `stop` interrupts that.
-async fn finish_rebuild(pipeline: &mut ApplyPipeline<'_>, ddl: &Ddl, stop: &CancellationToken) -> Result<bool, FlowError> {
+async fn finish_rebuild(pipeline: &mut ApplyPipeline<'_>, ddl: &Ddl, stop: &CancellationToken) -> Result<bool, StreamHalt> {
     pipeline.target().online_changes().remove_unfit_for(ddl).await?;
     if pipeline.target().online_changes().is_unready_for(ddl) {
         pipeline
@@ -103,7 +104,7 @@ async fn finish_rebuild(pipeline: &mut ApplyPipeline<'_>, ddl: &Ddl, stop: &Canc
     Ok(true)
 }
 
-async fn maintain_if_due(pipeline: &mut ApplyPipeline<'_>) -> Result<(), FlowError> {
+async fn maintain_if_due(pipeline: &mut ApplyPipeline<'_>) -> Result<(), StreamHalt> {
     if pipeline.maintenance().is_due() {
         pipeline.maintain(true).await?;
     }
@@ -111,7 +112,7 @@ async fn maintain_if_due(pipeline: &mut ApplyPipeline<'_>) -> Result<(), FlowErr
 }
 
 /// Commits a change to the set of replicated tables. The stream ends after this item.
-pub(super) async fn change_scope(pipeline: &mut ApplyPipeline<'_>, change: &ScopeChange) -> Result<(), FlowError> {
+pub(super) async fn change_scope(pipeline: &mut ApplyPipeline<'_>, change: &ScopeChange) -> Result<(), StreamHalt> {
     pipeline.commit_empty().await?;
     pipeline.target().table_manager().reread_secret().await?;
     // Tables that leave the job get their deferred indexes now, because nothing would build them later. A table that is
@@ -134,7 +135,10 @@ pub(super) async fn change_scope(pipeline: &mut ApplyPipeline<'_>, change: &Scop
 }
 
 /// Waits until all indexes have been built for the tables that `is_needed` selects.
-async fn build_indexes(pipeline: &mut ApplyPipeline<'_>, is_needed: &(dyn Fn(&CopyRow) -> bool + Sync)) -> Result<(), FlowError> {
+async fn build_indexes(
+    pipeline: &mut ApplyPipeline<'_>,
+    is_needed: &(dyn Fn(&CopyRow) -> bool + Sync),
+) -> Result<(), StreamHalt> {
     while let Some(mut build) = pipeline.target().build_before(is_needed).await? {
         pipeline.with_heartbeats(build.ended()).await?;
         let indexed = build.commit(pipeline.target().committer()).await?;
@@ -144,7 +148,7 @@ async fn build_indexes(pipeline: &mut ApplyPipeline<'_>, is_needed: &(dyn Fn(&Co
 }
 
 /// Skips a schema change at an operator's request. If later rows could not be applied without it, the job pauses instead.
-async fn skip_schema_change(pipeline: &mut ApplyPipeline<'_>, ddl: &Ddl) -> Result<(Seq, ListEdit<SourceTable>), FlowError> {
+async fn skip_schema_change(pipeline: &mut ApplyPipeline<'_>, ddl: &Ddl) -> Result<(Seq, ListEdit<SourceTable>), StreamHalt> {
     let reason = match ddl_without_effect(ddl, &pipeline.progress().tables) {
         Ok(left) => {
             info!(gtid = %ddl.gtid, "a schema change was skipped");
@@ -158,7 +162,12 @@ async fn skip_schema_change(pipeline: &mut ApplyPipeline<'_>, ddl: &Ddl) -> Resu
         reason,
     };
     let outcome = run_schema_change(pipeline, ddl, DdlMode::Apply, Some(ApprovalReason::Skip)).await;
-    match outcome.as_ref().err().and_then(FlowError::database_error) {
+    match outcome
+        .as_ref()
+        .err()
+        .and_then(WriteHalt::error)
+        .and_then(FlowError::database_error)
+    {
         Some(error @ Error::Refused(_)) if error.code() == ErrorCode::DdlPaused => Err(refused(reason.into()).into()),
         Some(Error::DdlFailed { reason: answer, .. }) => {
             Err(refused(redactable!("{reason}, and the target returned {}", answer)).into())
@@ -183,7 +192,7 @@ async fn run_schema_change(
     ddl: &Ddl,
     mode: DdlMode,
     approval: Option<ApprovalReason>,
-) -> Result<(Seq, ListEdit<SourceTable>), FlowError> {
+) -> Result<(Seq, ListEdit<SourceTable>), StreamHalt> {
     pipeline.meter().start_statement(ddl.headline());
     let request = DdlRequest {
         counted_rows: pipeline.target().online_changes().prepare_for(ddl).await?,

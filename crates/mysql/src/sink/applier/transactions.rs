@@ -11,6 +11,7 @@ use peer_schema::table::SchemaId;
 use tokio_util::sync::CancellationToken;
 
 use crate::sink::applier::pipeline::ApplyPipeline;
+use crate::sink::start_over::StreamHalt;
 
 /// Adds a transaction to the group. If the stream ends before the transaction's last part, the whole transaction is
 /// discarded.
@@ -22,7 +23,7 @@ pub(super) async fn apply(
     credit: u64,
     items: &mut ItemReceiver,
     stop: &CancellationToken,
-) -> Result<Option<SchemaId>, FlowError> {
+) -> Result<Option<SchemaId>, StreamHalt> {
     let mut transaction = IncomingTransaction {
         pipeline,
         items,
@@ -41,7 +42,7 @@ struct IncomingTransaction<'p, 'a> {
 }
 
 impl IncomingTransaction<'_, '_> {
-    async fn receive(&mut self, first: TxnPart, credit: u64) -> Result<(), FlowError> {
+    async fn receive(&mut self, first: TxnPart, credit: u64) -> Result<(), StreamHalt> {
         let limits = self.pipeline.job().limits.group_limits();
         self.pipeline.grouper().set_limits(limits);
         self.pipeline.refresh_policy().await?;
@@ -82,10 +83,10 @@ impl IncomingTransaction<'_, '_> {
         Ok(())
     }
 
-    fn push(&mut self, mut part: TxnPart) -> Result<(), FlowError> {
+    fn push(&mut self, mut part: TxnPart) -> Result<(), StreamHalt> {
         if part.is_first == self.pipeline.grouper().is_inside_transaction() {
             let found = format!("part of {} (first: {})", part.gtid, part.is_first);
-            return Err(FlowError::out_of_order(found, "consecutive parts of one transaction"));
+            return Err(FlowError::out_of_order(found, "consecutive parts of one transaction").into());
         }
         if self.pipeline.target().committer().committed().is_skipped(&part.gtid) {
             // The skipped transaction still becomes part of progress, and its skip is recorded.
@@ -96,7 +97,7 @@ impl IncomingTransaction<'_, '_> {
     }
 
     /// Returns the next part of the current transaction; `None` if the stream ends, is stopped or resets a table first.
-    async fn next_part(&mut self) -> Result<Option<TxnPart>, FlowError> {
+    async fn next_part(&mut self) -> Result<Option<TxnPart>, StreamHalt> {
         // Return flow-control credit early, which is safe because the group has its own size limit. Otherwise incompressible rows
         // could exhaust the flow-control window before they fill a group, and the next part would never arrive.
         self.pipeline.grant_credit();
@@ -119,13 +120,13 @@ impl IncomingTransaction<'_, '_> {
                     self.due_reset = Some(table);
                     Ok(None)
                 }
-                other => Err(FlowError::out_of_order(other.kind(), "the next part of a transaction")),
+                other => Err(FlowError::out_of_order(other.kind(), "the next part of a transaction").into()),
             };
         }
     }
 
     /// Applies the current transaction part by part, in a single target transaction.
-    async fn large_transaction(&mut self) -> Result<(), FlowError> {
+    async fn large_transaction(&mut self) -> Result<(), StreamHalt> {
         Box::pin(self.pipeline.read_local_writes()).await?;
         self.pipeline.target().large().begin().await?;
         let meter = self.pipeline.meter();

@@ -418,7 +418,7 @@ fn referenced_columns(tables: &GroupTables) -> HashMap<SchemaId, (BTreeSet<usize
 fn as_target_error(error: FlowError) -> Error {
     let reason = error.to_string();
     if matches!(error, FlowError::Store(_)) {
-        return Error::waiting(
+        return Error::blocked(
             "the spill file with the changes that the other site does not have yet",
             format!("the spill file to become usable: {reason}"),
             "enough space for these changes",

@@ -20,7 +20,7 @@ use peer_replication::stream::{BinlogPosition, CopyRow, ProgressEdit, ResyncStep
 use peer_schema::row::Change;
 use peer_schema::table::SchemaId;
 
-use crate::error::{Error, StartOver};
+use crate::error::Error;
 use crate::sink::committed_progress::NextProgress;
 use crate::sink::committer::{Committer, LOCK_ATTEMPTS};
 use crate::sink::conflicts::local_writes::{
@@ -33,6 +33,7 @@ use crate::sink::ownership::conflict_store::{self, RecordedConflicts};
 use crate::sink::rows::apply_session::GroupFailure;
 use crate::sink::rows::cascade::PreparedCascade;
 use crate::sink::rows::statement::CheckedStatement;
+use crate::sink::start_over::{StartOver, WriteHalt};
 use crate::sink::tables::facts;
 use crate::sink::target_tables::TargetTables;
 
@@ -109,7 +110,7 @@ pub(crate) fn is_row_error(failure: &GroupFailure) -> bool {
     match failure {
         GroupFailure::Statement { error: None, .. } => true,
         GroupFailure::Statement { error: Some(error), .. } => error.disposition() == Disposition::Fatal,
-        GroupFailure::Commit(_) | GroupFailure::Other(_) => false,
+        GroupFailure::Commit(_) | GroupFailure::Other(_) | GroupFailure::StartOver(_) => false,
     }
 }
 
@@ -293,8 +294,8 @@ impl<'a> ConflictResolver<'a> {
         Ok(stale.clone())
     }
 
-    /// Fails with a retryable error if another writer has joined the table since its ownership was determined.
-    pub(crate) async fn require_ownership(&mut self, id: SchemaId) -> Result<(), Error> {
+    /// Starts over if another writer has joined the table since its ownership was determined.
+    pub(crate) async fn require_ownership(&mut self, id: SchemaId) -> Result<(), WriteHalt> {
         let now = StaleTable::load(self.committer, id).await?;
         let then = self.state.stale.get(self.committer, id).await?;
         if then.on_surplus == now.on_surplus
@@ -303,7 +304,7 @@ impl<'a> ConflictResolver<'a> {
         {
             return Ok(());
         }
-        Err(Error::StartOver(StartOver::WritersChanged))
+        Err(StartOver::WritersChanged.into())
     }
 
     /// Fails if a resynchronization that no operator has asked for could overwrite local changes that never reached the source.
@@ -319,14 +320,14 @@ impl<'a> ConflictResolver<'a> {
         Err(log_gap_error(self.committer.owner(), missing))
     }
 
-    /// Fails with a retryable error if the table has a local change of this kind that the source had not received, because a stale row
+    /// Starts over if the table has a local change of this kind that the source had not received, because a stale row
     /// could not be told from that change. Call it after the rows have been read or locked.
     pub(crate) async fn require_no_change_in_transit(
         &mut self,
         id: SchemaId,
         kind: ChangeKind,
         acknowledged: Option<&TransactionSet>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), WriteHalt> {
         let (Some(local), Some(acknowledged)) = (&mut self.state.local_writes, acknowledged) else {
             return Ok(());
         };
@@ -335,13 +336,7 @@ impl<'a> ConflictResolver<'a> {
             return Ok(());
         }
         let table = self.committer.committed().table(id)?.target_name();
-        Err(Error::waiting(
-            format!("table {table} on the target"),
-            format!("the changes to {table} at the target's site to reach the source"),
-            "a moment without such changes, because stale rows cannot be told from the rows that they changed",
-            "make sure that the reverse job is running, and pause the writes at the target's site to this table and to all tables that \
-             cascade to it, until the resynchronization ends",
-        ))
+        Err(StartOver::ChangesInTransit(table.clone()).into())
     }
 
     /// Commits the changes that a step of a resynchronization has found, and the table's copy row as `advance` leaves it.
@@ -350,7 +345,7 @@ impl<'a> ConflictResolver<'a> {
         step: &ResyncStep,
         changes: &[Change],
         advance: impl FnOnce(&mut CopyRow),
-    ) -> Result<Seq, Error> {
+    ) -> Result<Seq, WriteHalt> {
         let progress = self.committer.committed();
         let at = progress.copy_at(step.chunk.table)?;
         let mut row = progress.get().copy[at].clone();
@@ -387,7 +382,7 @@ impl<'a> ConflictResolver<'a> {
         changes: &[Change],
         acknowledged: Option<&TransactionSet>,
         conflicts: &mut RowConflicts,
-    ) -> Result<(), Error> {
+    ) -> Result<(), WriteHalt> {
         let mut changes: Vec<&Change> = changes.iter().collect();
         self.committer.execute("SAVEPOINT compared").await?;
         loop {
@@ -421,14 +416,14 @@ impl<'a> ConflictResolver<'a> {
         transaction: SourceTransaction<'_>,
         next: NextProgress,
         commit_us: u64,
-    ) -> Result<Seq, Error> {
+    ) -> Result<Seq, WriteHalt> {
         let mut tries = 0;
         loop {
             tries += 1;
             let mut conflicts = RowConflicts::default();
             let mut outcome = match self.committer.write_origin_mark(&next).await {
                 Ok(()) => self.write_rows(rows, &mut conflicts).await,
-                Err(error) => Err(error),
+                Err(error) => Err(error.into()),
             };
             if outcome.is_ok() || !conflicts.is_empty() {
                 outcome = match self.decide(conflicts, transaction, outcome).await {
@@ -441,12 +436,12 @@ impl<'a> ConflictResolver<'a> {
             }
             match outcome {
                 Ok(()) => return Ok(self.committer.committed().get().seq),
-                Err(error) => {
-                    if !error.is_connection_gone() {
+                Err(halt) => {
+                    if !halt.error().is_some_and(Error::is_connection_gone) {
                         self.committer.rollback().await?;
                     }
-                    if tries >= LOCK_ATTEMPTS || !error.is_lock_conflict() {
-                        return Err(error);
+                    if tries >= LOCK_ATTEMPTS || !halt.error().is_some_and(Error::is_lock_conflict) {
+                        return Err(halt);
                     }
                 }
             }
@@ -454,7 +449,7 @@ impl<'a> ConflictResolver<'a> {
     }
 
     /// Writes changes inside the open transaction. Conflicting changes are written individually, and the others in batches.
-    pub(crate) async fn write_rows(&mut self, rows: ReplayedRows<'_>, conflicts: &mut RowConflicts) -> Result<(), Error> {
+    pub(crate) async fn write_rows(&mut self, rows: ReplayedRows<'_>, conflicts: &mut RowConflicts) -> Result<(), WriteHalt> {
         self.state.replayed_gtid.clear();
         self.state.replayed_acknowledged = match rows {
             ReplayedRows::Copied(_) => None,
@@ -472,7 +467,7 @@ impl<'a> ConflictResolver<'a> {
         for effect in &group.tables {
             let table = self.tables.get(effect.table)?;
             if table.rebuild.is_some() {
-                return Err(Error::StartOver(StartOver::RebuildFailed(table.sql.name().clone())));
+                return Err(StartOver::RebuildFailed(table.sql.name().clone()).into());
             }
         }
         self.state
@@ -491,10 +486,10 @@ impl<'a> ConflictResolver<'a> {
             }
         }
         self.write_batches(&run, conflicts).await?;
-        self.require_no_orphans(group).await
+        Ok(self.require_no_orphans(group).await?)
     }
 
-    async fn write_batches(&mut self, changes: &[&Change], conflicts: &mut RowConflicts) -> Result<(), Error> {
+    async fn write_batches(&mut self, changes: &[&Change], conflicts: &mut RowConflicts) -> Result<(), WriteHalt> {
         let mut stride = Bisector::over(0..changes.len());
         while let Some(batch) = stride.batch() {
             self.committer.keep_alive()?;
@@ -513,7 +508,7 @@ impl<'a> ConflictResolver<'a> {
     }
 
     /// Runs statements under a savepoint. If a row makes them fail, rolls back to the savepoint and returns false.
-    async fn try_batch(&mut self, statements: &[CheckedStatement]) -> Result<bool, Error> {
+    async fn try_batch(&mut self, statements: &[CheckedStatement]) -> Result<bool, WriteHalt> {
         match self
             .committer
             .session()
@@ -532,7 +527,7 @@ impl<'a> ConflictResolver<'a> {
 
     /// If the job has a `reverse_job`, locks a group's rows so that applications on the target cannot change them, then reads the
     /// target's local writes up to this point.
-    async fn lock_rows(&mut self, group: &Group) -> Result<(), Error> {
+    async fn lock_rows(&mut self, group: &Group) -> Result<(), WriteHalt> {
         let mut first_changes = BTreeMap::new();
         for (_, change) in group.changes_in_order().filter(|_| self.state.is_paired) {
             for touched in key_changes(self.tables.folding(), change)? {
@@ -555,12 +550,12 @@ impl<'a> ConflictResolver<'a> {
         let Some(local) = &mut self.state.local_writes else {
             return Ok(());
         };
-        local.catch_up(&mut *self.committer.owner().control().await?).await
+        Ok(local.catch_up(&mut *self.committer.owner().control().await?).await?)
     }
 
     /// Writes a change, or the conflicting local version if that version wins. If the row's key changes, the old key and the new
     /// key are resolved separately.
-    async fn resolve_row(&mut self, part: &TxnPart, change: &Change, conflicts: &mut RowConflicts) -> Result<(), Error> {
+    async fn resolve_row(&mut self, part: &TxnPart, change: &Change, conflicts: &mut RowConflicts) -> Result<(), WriteHalt> {
         let table = change.table();
         let mut keys = Vec::new();
 
@@ -590,7 +585,7 @@ impl<'a> ConflictResolver<'a> {
                 None => {}
             }
         }
-        self.flush_conflict_records(part, conflicts).await
+        Ok(self.flush_conflict_records(part, conflicts).await?)
     }
 
     /// Writes conflict records before the commit if a transaction has too many resolved conflicts to keep in memory.
@@ -615,7 +610,7 @@ impl<'a> ConflictResolver<'a> {
 
     /// Returns whether the change was applied without a conflict. Its cascade is repeated even if its row was stale or missing, unless
     /// the target wins.
-    async fn write_row(&mut self, change: &Change, conflicts: &mut RowConflicts) -> Result<bool, Error> {
+    async fn write_row(&mut self, change: &Change, conflicts: &mut RowConflicts) -> Result<bool, WriteHalt> {
         if !matches!(change, Change::Cascade(_)) {
             return self.write_own_row(change, conflicts).await;
         }
@@ -633,7 +628,7 @@ impl<'a> ConflictResolver<'a> {
         Ok(is_clean)
     }
 
-    async fn write_own_row(&mut self, change: &Change, conflicts: &mut RowConflicts) -> Result<bool, Error> {
+    async fn write_own_row(&mut self, change: &Change, conflicts: &mut RowConflicts) -> Result<bool, WriteHalt> {
         if let Some(id) = self.committer.committed().resyncing(change.table()) {
             let is_compared = self.state.replayed_gtid.is_empty();
             let displacement = self.state.stale.get(self.committer, id).await?.displacement(is_compared);
@@ -652,7 +647,7 @@ impl<'a> ConflictResolver<'a> {
                         .await
                     {
                         // Waiting cannot change what the source had received when it committed this transaction.
-                        Err(Error::Waiting(_)) if !is_compared => {
+                        Err(WriteHalt::StartOver(StartOver::ChangesInTransit(_))) if !is_compared => {
                             self.committer.execute("ROLLBACK TO SAVEPOINT stale").await?;
                         }
                         checked => {
@@ -665,7 +660,7 @@ impl<'a> ConflictResolver<'a> {
                 }
                 StaleWrite::Blocked => {
                     if let Some(keys) = self.state.stale.relaxable_keys(id) {
-                        return Err(Error::UniqueKeysBlock { table: id, keys });
+                        return Err(StartOver::UniqueKeysBlock { table: id, keys }.into());
                     }
                 }
             }
@@ -734,8 +729,8 @@ impl<'a> ConflictResolver<'a> {
         &mut self,
         conflicts: RowConflicts,
         transaction: SourceTransaction<'_>,
-        outcome: Result<(), Error>,
-    ) -> Result<RowConflicts, Error> {
+        outcome: Result<(), WriteHalt>,
+    ) -> Result<RowConflicts, WriteHalt> {
         let first = conflicts.kept.front().filter(|_| conflicts.is_paused);
         let reported = first.map(|first| first.error(transaction.gtid, conflicts.count - 1));
         let Some(reported) = reported else {
@@ -743,19 +738,19 @@ impl<'a> ConflictResolver<'a> {
         };
         // Report the conflict instead of a later error, which the conflict may have caused. Errors after which the
         // transaction is retried are the exceptions.
-        if let Err(error) = outcome
-            && (error.is_connection_gone()
-                || error.is_lock_conflict()
-                || matches!(error, Error::StartOver(_) | Error::UniqueKeysBlock { .. }))
+        if let Err(halt) = outcome
+            && halt
+                .error()
+                .is_none_or(|error| error.is_connection_gone() || error.is_lock_conflict())
         {
-            return Err(error);
+            return Err(halt);
         }
         // An altered column may be the cause of the conflict.
         self.committer.session().await?.check_written_tables().await?;
         self.committer.rollback().await?;
         let next = self.committer.committed().next();
         self.commit_resolved(conflicts, transaction, next, 0).await?;
-        Err(reported)
+        Err(reported.into())
     }
 
     /// Writes the records of the resolved conflicts, and commits. After an error the transaction may be open.
@@ -765,7 +760,7 @@ impl<'a> ConflictResolver<'a> {
         transaction: SourceTransaction<'_>,
         next: NextProgress,
         commit_us: u64,
-    ) -> Result<Seq, Error> {
+    ) -> Result<Seq, WriteHalt> {
         let recorded = self.write_records(conflicts, transaction, next.seq).await?;
         match self.committer.commit_open(recorded, next, commit_us).await {
             Ok(seq) => Ok(seq),

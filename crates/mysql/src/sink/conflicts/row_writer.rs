@@ -248,6 +248,7 @@ impl<'a> RowWriter<'a> {
                 return Err(generated.too_large(&self.table.sql.table().schema));
             }
             Err(GroupFailure::Statement { error: None, .. }) => WriteAttempt::WrongCount,
+            Err(GroupFailure::StartOver(_)) => unreachable!("only the check before a commit starts over"),
             Err(
                 GroupFailure::Statement { error: Some(error), .. } | GroupFailure::Commit(error) | GroupFailure::Other(error),
             ) => match error.server_code() {

@@ -218,7 +218,7 @@ impl Meta {
     /// Returns whether the meta schema exists. It changes nothing.
     ///
     /// # Errors
-    /// `Unsuitable` if the schema belongs to an application or a later version, and `Waiting` if it has yet to be upgraded.
+    /// `Unsuitable` if the schema belongs to an application or a later version, and `Blocked` if it has yet to be upgraded.
     pub(crate) async fn exists(&self, session: &mut Session) -> Result<bool, Error> {
         let Some(facts) = meta_schema::read_facts(session, &self.schema).await? else {
             return Ok(false);
@@ -227,7 +227,7 @@ impl Meta {
             return Ok(true);
         }
         facts.plan(&self.schema).map_err(|error| self.refusal(&error))?;
-        Err(Error::waiting(
+        Err(Error::blocked(
             format!("schema {}", self.schema),
             "its upgrade, because an older version of peer has created it",
             "a meta schema in the current format",

@@ -134,7 +134,7 @@ pub(super) async fn explain_blocked_commit(session: &mut Session, meta: &Meta, j
     let older = older_sessions(session, meta, job, Epoch(u64::MAX)).await?;
     let mut processes = activity::processes(session).await?;
     processes.retain(|process| older.contains(&process.id));
-    blocked_commit(&processes).map_or(Ok(()), |cause| Err(Error::Waiting(Box::new(cause))))
+    blocked_commit(&processes).map_or(Ok(()), |cause| Err(Error::Blocked(Box::new(cause))))
 }
 
 async fn older_sessions(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch) -> Result<Vec<u64>, Error> {

@@ -144,7 +144,7 @@ async fn execute(session: &mut Session, meta: &Meta, step: &MetaStep) -> Result<
 }
 
 fn waiting(meta: &Meta, awaited: &str, fix: &str) -> Error {
-    Error::waiting(
+    Error::blocked(
         format!("schema {}", meta.schema()),
         awaited,
         "a meta schema in the current format",

@@ -28,6 +28,7 @@ use crate::sink::rows::row_events::{format_description, is_row_event};
 use crate::sink::rows::spill::spill;
 use crate::sink::rows::statement::{ANY_COUNT, CheckedStatement, STATEMENT_ROWS_MAX, StatementLimits};
 use crate::sink::rows::written_tables::{WriteFormat, WrittenTables};
+use crate::sink::start_over::{StartOver, WriteHalt};
 
 /// Target packet size in bytes. At this size, a round trip is negligible compared to the server's work. Measured throughput is
 /// flat between 0.3 and 1.5 MB.
@@ -83,6 +84,16 @@ pub(crate) enum GroupFailure {
         found: Option<u64>,
     },
     Other(Error),
+    StartOver(StartOver),
+}
+
+impl From<WriteHalt> for GroupFailure {
+    fn from(halt: WriteHalt) -> Self {
+        match halt {
+            WriteHalt::Failed(error) => Self::Other(error),
+            WriteHalt::StartOver(reason) => Self::StartOver(reason),
+        }
+    }
 }
 
 impl From<Error> for GroupFailure {
@@ -100,11 +111,12 @@ impl GroupFailure {
         found: None,
     };
 
-    /// Returns the underlying error; `None` for a wrong count.
+    /// Returns the underlying error; `None` for a wrong count, or if nothing has failed.
     pub(crate) fn error(&self) -> Option<&Error> {
         match self {
             Self::Commit(error) | Self::Other(error) => Some(error),
             Self::Statement { error, .. } => error.as_ref(),
+            Self::StartOver(_) => None,
         }
     }
 }
@@ -279,7 +291,7 @@ impl ApplySession {
 
     /// Checks the tables that have been written so far, which `commit_open` would otherwise do. The transaction must not roll back to a
     /// savepoint afterwards, because that may release their metadata locks.
-    pub(crate) async fn check_written_tables(&mut self) -> Result<(), Error> {
+    pub(crate) async fn check_written_tables(&mut self) -> Result<(), WriteHalt> {
         self.written.check(&mut self.session).await
     }
 

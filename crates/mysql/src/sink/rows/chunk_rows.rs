@@ -15,6 +15,7 @@ use crate::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::sink::rows::load_data::{self, LOAD_BYTES, LoadResult};
 use crate::sink::rows::statement::{STATEMENT_ROWS_MAX, StatementLimits, TableSql};
 use crate::sink::rows::written_tables::WriteFormat;
+use crate::sink::start_over::WriteHalt;
 use crate::sink::target_tables::WritableTable;
 
 /// Maximum number of rows whose SQL statements are held in memory at once.
@@ -49,7 +50,7 @@ pub(crate) async fn write(
         session.execute_marked(mark, &[]).await?;
         match load(session, &table.sql, chunk, &statement).await {
             Ok(true) => return Ok(LoadOutcome::Fine),
-            Err(error) if error.is_connection_gone() || matches!(error, Error::BadRow { .. }) => {
+            Err(WriteHalt::Failed(error)) if error.is_connection_gone() || matches!(error, Error::BadRow { .. }) => {
                 return Err(GroupFailure::Other(error));
             }
             // If there is a real problem, INSERT will report it.
@@ -92,7 +93,7 @@ pub(crate) fn weight(chunk: &Chunk) -> u64 {
 
 /// Runs LOAD DATA and returns whether every row was stored exactly. With LOCAL the server continues after a bad row instead of
 /// failing.
-async fn load(session: &mut ApplySession, table: &TableSql, chunk: &Chunk, statement: &str) -> Result<bool, Error> {
+async fn load(session: &mut ApplySession, table: &TableSql, chunk: &Chunk, statement: &str) -> Result<bool, WriteHalt> {
     session.record_write(table.table(), WriteFormat::LoadData);
     let locked = session.session().execute(write_lock(table.name())).await;
     locked.map_err(|error| error.with_table(table.name()))?;

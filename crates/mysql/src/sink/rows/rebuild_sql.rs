@@ -12,9 +12,10 @@ use peer_schema::row::key::key_of;
 use peer_schema::row::{Change, Row, RowError};
 use peer_schema::table::target_table::rebuilt_name;
 
-use crate::error::{Error, StartOver};
+use crate::error::Error;
 use crate::sink::rows::statement::{ANY_COUNT, CheckedStatement, StatementLimits, TableSql};
 use crate::sink::rows::statement_template::{by_key, on_index};
+use crate::sink::start_over::{StartOver, WriteHalt};
 use crate::source::chunks::chunk_reader::KeyRange;
 use crate::source::chunks::key_range;
 
@@ -51,7 +52,7 @@ impl RebuildSql {
     }
 
     /// Returns the statements that copy the rows of `effect`. They must follow its own statements, in the same transaction.
-    pub(crate) fn effect(&self, effect: &TableEffect, limits: StatementLimits) -> Result<Vec<CheckedStatement>, Error> {
+    pub(crate) fn effect(&self, effect: &TableEffect, limits: StatementLimits) -> Result<Vec<CheckedStatement>, WriteHalt> {
         let rows = self
             .changed_keys(effect)
             .map_err(|error| self.live.bad_row(error.to_string()))?;
@@ -62,7 +63,7 @@ impl RebuildSql {
             let values = self.live.split(row)?;
             let is_legacy = |at: &usize| values[*at].is_some_and(|value| table.columns[*at].is_legacy_value(value));
             if key.clone().any(is_legacy) {
-                return Err(Error::StartOver(StartOver::RebuildFailed(table.name.clone())));
+                return Err(StartOver::RebuildFailed(table.name.clone()).into());
             }
         }
         let key_list = key.map(|at| self.live.quoted_column(*at)).join(",");

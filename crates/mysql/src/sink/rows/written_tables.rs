@@ -18,11 +18,12 @@ use peer_schema::sql::name::TableName;
 use peer_schema::table::compatibility::{rounds_floats, stores_or_rejects};
 use peer_schema::table::{Column, TargetTable};
 
-use crate::error::{Error, StartOver};
+use crate::error::Error;
 use crate::schema::inspect::{self, TABLES_PER_BATCH};
 use crate::schema::labels;
 use crate::session::{CALL_TIMEOUT, Session};
 use crate::sink::rows::row_events::have_same_layout;
+use crate::sink::start_over::{StartOver, WriteHalt};
 
 /// Later variants require more of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,7 +84,7 @@ impl WrittenTables {
     ///
     /// # Errors
     /// `StartOver` if a table must be written with SQL instead, and `Unsuitable` if even SQL could change its values.
-    pub(super) async fn check(&mut self, session: &mut Session) -> Result<(), Error> {
+    pub(super) async fn check(&mut self, session: &mut Session) -> Result<(), WriteHalt> {
         let unchecked: Vec<TableAddress> = self
             .open
             .iter()
@@ -104,18 +105,18 @@ impl WrittenTables {
         &self.open[&address].table.schema.name
     }
 
-    async fn check_triggers(&self, session: &mut Session, batch: &[TableAddress]) -> Result<(), Error> {
+    async fn check_triggers(&self, session: &mut Session, batch: &[TableAddress]) -> Result<(), WriteHalt> {
         let bypassed = batch
             .iter()
             .filter(|address| self.open[address].format == WriteFormat::RowEvents);
         let names: Vec<&TableName> = bypassed.map(|address| self.name(*address)).unique().collect();
         match inspect::with_tool_triggers(session, &names).await?.pop() {
-            Some(table) => Err(Error::StartOver(StartOver::OnlineChangeBegan(table.clone()))),
+            Some(table) => Err(StartOver::OnlineChangeBegan(table.clone()).into()),
             None => Ok(()),
         }
     }
 
-    async fn check_columns(&mut self, session: &mut Session, batch: &[TableAddress]) -> Result<(), Error> {
+    async fn check_columns(&mut self, session: &mut Session, batch: &[TableAddress]) -> Result<(), WriteHalt> {
         let names: Vec<&TableName> = batch.iter().map(|address| self.name(*address)).collect();
         let hashes = definition_hashes(session, &names).await?;
         let is_new = |(address, hash): &(TableAddress, u64)| {
@@ -197,27 +198,23 @@ async fn definition_hashes(session: &mut Session, names: &[&TableName]) -> Resul
     hashes.ok_or_else(|| session.unexpected("no definition of a written table", "a result of SHOW CREATE TABLE"))
 }
 
-fn check_definition(table: &TargetTable, actual: &TableDefinition, format: WriteFormat) -> Result<(), Error> {
+fn check_definition(table: &TargetTable, actual: &TableDefinition, format: WriteFormat) -> Result<(), WriteHalt> {
     if format == WriteFormat::RowEvents && !have_same_layout(&Column::all(actual), &table.columns) {
-        return Err(Error::StartOver(StartOver::ColumnsAltered(table.name.clone())));
+        return Err(StartOver::ColumnsAltered(table.name.clone()).into());
     }
     for wanted in table.columns.iter().filter(|column| !column.is_generated) {
         // A statement that needs a missing column fails.
         let Some(column) = actual.column(&wanted.name) else { continue };
         let stored = Column::from(column);
         if format == WriteFormat::LoadData && wanted.charset.is_some() && stored.charset != wanted.charset {
-            return Err(Error::StartOver(StartOver::ColumnsAltered(table.name.clone())));
+            return Err(StartOver::ColumnsAltered(table.name.clone()).into());
         }
         let is_rounded = table
             .definition
             .column(&wanted.name)
             .is_some_and(|wanted| rounds_floats(column, wanted));
         if is_rounded || !stores_or_rejects(&stored.kind, &wanted.kind) {
-            return Err(lossy_column_error(
-                &table.name,
-                &column.sql(&actual.collation, actual.server.family),
-                wanted,
-            ));
+            return Err(lossy_column_error(&table.name, &column.sql(&actual.collation, actual.server.family), wanted).into());
         }
     }
     Ok(())

@@ -70,7 +70,7 @@ pub(crate) async fn lock_definition(session: &mut Session, target: &TableName) -
     if locking.await?.flatten() != Some(1) {
         let holder = session.first::<Option<u64>>(format!("SELECT IS_USED_LOCK({name})")).await?;
         let place = holder.flatten().map(|id| format!(" in session {id}")).unwrap_or_default();
-        return Err(Error::waiting(
+        return Err(Error::blocked(
             format!("table {target}"),
             format!("another job to finish altering {target}{place}"),
             "one schema change at a time on a merged table",

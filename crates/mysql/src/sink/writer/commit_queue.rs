@@ -29,6 +29,7 @@ use crate::error::Error;
 use crate::sink::committed_progress::{CommittedProgress, NextProgress, copied};
 use crate::sink::owner::Owner;
 use crate::sink::rows::chunk_rows::LoadOutcome;
+use crate::sink::start_over::WriteHalt;
 use crate::sink::writer::TransactionWriter;
 use crate::sink::writer::queued_transaction::{FinishedTask, QueuedTransaction, TransactionOutcome, Work, tables_of};
 use crate::sink::writer::read_ahead::{self, ReadAhead};
@@ -308,7 +309,7 @@ impl CommitQueue {
 
     /// Processes the result that `ended` waited for, and returns the newly committed work in order. After a failure, all work in
     /// flight is reapplied serially and returned.
-    pub(crate) async fn completed(&mut self, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, Error> {
+    pub(crate) async fn completed(&mut self, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, WriteHalt> {
         let Some((ticket, FinishedTask { session, work, outcome })) = self.ended.take() else {
             return Ok(Vec::new());
         };
@@ -318,7 +319,7 @@ impl CommitQueue {
                 self.pool.release(session);
                 return self.apply_serially(work, writer).await;
             }
-            TransactionOutcome::Lost(error) => return Err(error),
+            TransactionOutcome::Lost(error) => return Err(error.into()),
         };
         self.pool.release(session);
         match &work {
@@ -337,7 +338,7 @@ impl CommitQueue {
     }
 
     /// Reapplies the rolled-back transactions serially, in order.
-    async fn apply_serially(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, Error> {
+    async fn apply_serially(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, WriteHalt> {
         debug!(job = %writer.committer.owner().job().name, "the transactions in flight were rolled back, and are applied one by one");
         self.pool.record_rollback();
         match &work {

@@ -7,11 +7,11 @@ use peer_replication::ids::Seq;
 use peer_replication::stream::{Chunk, TxnPart};
 use peer_schema::row::{Change, Row};
 
-use crate::error::Error;
 use crate::sink::committer::Committer;
 use crate::sink::conflicts::resolver::{ConflictResolver, ConflictState, ReplayedRows, SourceTransaction, is_row_error};
 use crate::sink::rows::apply_session::GroupFailure;
 use crate::sink::rows::row_events::is_row_event;
+use crate::sink::start_over::WriteHalt;
 use crate::sink::table_manager::TableManager;
 use crate::sink::target_tables::{GROUP_ROWS_MIN, PREFER_SQL, TargetTables};
 
@@ -43,10 +43,10 @@ impl<'a> TransactionWriter<'a> {
         }
     }
 
-    pub(crate) async fn apply_group(&mut self, group: &Group) -> Result<Seq, Error> {
+    pub(crate) async fn apply_group(&mut self, group: &Group) -> Result<Seq, WriteHalt> {
         if group.changes == 0 && group.tables.is_empty() {
             let next = self.committer.committed().after(group);
-            return Box::pin(self.committer.commit_position(next, group.commit_us)).await;
+            return Ok(Box::pin(self.committer.commit_position(next, group.commit_us)).await?);
         }
         self.table_manager().prepare_row_events().await?;
         let statements = self
@@ -58,7 +58,7 @@ impl<'a> TransactionWriter<'a> {
             // The target logs whole rows, so the size of a group there is unknown until it commits.
             Err(GroupFailure::Other(error)) if error.is_refused_by_group() => {
                 if group.parts.iter().all(|part| part.gtid == group.parts[0].gtid) {
-                    return Err(error);
+                    return Err(error.into());
                 }
                 self.replay(group).await
             }
@@ -78,7 +78,7 @@ impl<'a> TransactionWriter<'a> {
     }
 
     /// Commits a chunk of the copy: its rows, its copy row and progress. The position in the source's stream stays where it is.
-    pub(crate) async fn apply_chunk(&mut self, chunk: &Chunk) -> Result<Seq, Error> {
+    pub(crate) async fn apply_chunk(&mut self, chunk: &Chunk) -> Result<Seq, WriteHalt> {
         self.table_manager().prepare_row_events().await?;
         let limits = self.committer.limits().await?;
         let statements = self
@@ -104,7 +104,7 @@ impl<'a> TransactionWriter<'a> {
     }
 
     /// Commits the transactions of a failed group separately.
-    async fn replay(&mut self, group: &Group) -> Result<Seq, Error> {
+    async fn replay(&mut self, group: &Group) -> Result<Seq, WriteHalt> {
         let transactions: Vec<&[TxnPart]> = group.parts.chunk_by(|a, b| a.gtid == b.gtid).collect();
         let empty = group.empty_transactions();
         for parts in &transactions {
@@ -115,7 +115,7 @@ impl<'a> TransactionWriter<'a> {
         Ok(self.committer.committed().get().seq)
     }
 
-    async fn replay_one(&mut self, one: &Group, is_known_to_fail: bool) -> Result<(), Error> {
+    async fn replay_one(&mut self, one: &Group, is_known_to_fail: bool) -> Result<(), WriteHalt> {
         if !is_known_to_fail {
             let statements = self.tables.statements(one, PREFER_SQL, self.committer.limits().await?)?;
             let next = self.committer.committed().after(one);
@@ -129,7 +129,8 @@ impl<'a> TransactionWriter<'a> {
             return Err(self
                 .committer
                 .owner()
-                .unexpected("a group that fails without a transaction", "a group with rows"));
+                .unexpected("a group that fails without a transaction", "a group with rows")
+                .into());
         };
         let gtid = last.gtid.to_string();
         let transaction = SourceTransaction {
@@ -141,7 +142,7 @@ impl<'a> TransactionWriter<'a> {
             .resolver()
             .apply_row_by_row(ReplayedRows::Streamed(one), transaction, next, one.commit_us)
             .await;
-        seq.map(drop).map_err(|error| error.in_transaction(&gtid))
+        seq.map(drop).map_err(|halt| halt.in_transaction(&gtid))
     }
 
     fn table_manager(&mut self) -> TableManager<'_> {

@@ -18,6 +18,7 @@ use crate::sink::conflicts::resolver::{ReplayedRows, RowConflicts, SourceTransac
 use crate::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::sink::rows::row_events::is_row_event;
 use crate::sink::rows::statement::StatementLimits;
+use crate::sink::start_over::WriteHalt;
 use crate::sink::target_tables::PREFER_SQL;
 use crate::sink::writer::TransactionWriter;
 
@@ -60,7 +61,7 @@ impl<'a> MultipartTransaction<'a> {
     }
 
     /// Sends a part to the server once the previous part has completed. An error rolls back the whole transaction.
-    pub async fn submit(&mut self, part: Arc<Group>) -> Result<(), Error> {
+    pub async fn submit(&mut self, part: Arc<Group>) -> Result<(), WriteHalt> {
         let limits = match self.state.limits {
             Some(limits) => limits,
             None => self.writer.committer.limits().await?,
@@ -89,7 +90,7 @@ impl<'a> MultipartTransaction<'a> {
     }
 
     /// Waits for the part that is in flight. An error rolls back the whole transaction.
-    pub async fn complete(&mut self) -> Result<(), Error> {
+    pub async fn complete(&mut self) -> Result<(), WriteHalt> {
         let Some(PartInFlight { task, part, has_events }) = self.state.in_flight.take() else {
             return Ok(());
         };
@@ -108,7 +109,7 @@ impl<'a> MultipartTransaction<'a> {
     }
 
     /// Applies the last part of the transaction and commits.
-    pub async fn commit(&mut self, last: Arc<Group>) -> Result<Seq, Error> {
+    pub async fn commit(&mut self, last: Arc<Group>) -> Result<Seq, WriteHalt> {
         self.submit(Arc::clone(&last)).await?;
         self.complete().await?;
         let next = self.writer.committer.committed().after(&last);
@@ -125,7 +126,7 @@ impl<'a> MultipartTransaction<'a> {
             .await;
         match committed {
             Ok(seq) => Ok(seq),
-            Err(error) => Err(self.writer.committer.abort(GroupFailure::Other(error)).await),
+            Err(halt) => Err(self.writer.committer.abort(halt.into()).await),
         }
     }
 
@@ -138,7 +139,7 @@ impl<'a> MultipartTransaction<'a> {
 
     /// Collects the result of a part that has finished executing, so that its connection returns to the writer instead of sitting
     /// idle in the finished task.
-    pub(crate) async fn collect_finished(&mut self) -> Result<(), Error> {
+    pub(crate) async fn collect_finished(&mut self) -> Result<(), WriteHalt> {
         if self.state.in_flight.as_ref().is_some_and(|part| part.task.is_finished()) {
             self.complete().await?;
         }
@@ -158,7 +159,7 @@ impl<'a> MultipartTransaction<'a> {
     }
 
     /// Applies a part as SQL after the server rejected its row events, so that the server reports what is wrong with the rows.
-    async fn apply_as_sql(&mut self, part: &Group) -> Result<(), Error> {
+    async fn apply_as_sql(&mut self, part: &Group) -> Result<(), WriteHalt> {
         self.writer.committer.execute("ROLLBACK TO SAVEPOINT part").await?;
         let limits = self.writer.committer.limits().await?;
         let statements = self.writer.tables.statements(part, PREFER_SQL, limits)?;
@@ -172,7 +173,7 @@ impl<'a> MultipartTransaction<'a> {
         }
     }
 
-    async fn apply_row_by_row(&mut self, part: &Group) -> Result<(), Error> {
+    async fn apply_row_by_row(&mut self, part: &Group) -> Result<(), WriteHalt> {
         self.writer.committer.execute("ROLLBACK TO SAVEPOINT part").await?;
         let gtid = gtid_of(part);
         let mut conflicts = std::mem::take(&mut self.state.conflicts);
@@ -182,13 +183,8 @@ impl<'a> MultipartTransaction<'a> {
             .write_rows(ReplayedRows::Streamed(part), &mut conflicts)
             .await;
         let outcome = match outcome {
-            Err(error) if conflicts.is_empty() => {
-                return Err(self
-                    .writer
-                    .committer
-                    .abort(GroupFailure::Other(error))
-                    .await
-                    .in_transaction(&gtid));
+            Err(halt) if conflicts.is_empty() => {
+                return Err(self.writer.committer.abort(halt.into()).await.in_transaction(&gtid));
             }
             other => other,
         };
@@ -201,13 +197,8 @@ impl<'a> MultipartTransaction<'a> {
                 self.state.conflicts = decided;
                 Ok(())
             }
-            Err(error @ Error::RowMismatch { .. }) => Err(error),
-            Err(error) => Err(self
-                .writer
-                .committer
-                .abort(GroupFailure::Other(error))
-                .await
-                .in_transaction(&gtid)),
+            Err(halt @ WriteHalt::Failed(Error::RowMismatch { .. })) => Err(halt),
+            Err(halt) => Err(self.writer.committer.abort(halt.into()).await.in_transaction(&gtid)),
         }
     }
 }

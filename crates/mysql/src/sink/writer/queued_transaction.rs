@@ -15,6 +15,7 @@ use crate::sink::committer::CommitFrame;
 use crate::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::sink::rows::chunk_rows::{self, LoadOutcome};
 use crate::sink::rows::statement::CheckedStatement;
+use crate::sink::start_over::WriteHalt;
 use crate::sink::target_tables::{GROUP_ROWS_MIN, TargetTables, WritableTable, group_statements};
 use crate::sink::writer::read_ahead::ReadAhead;
 
@@ -107,9 +108,9 @@ impl QueuedTransaction {
         };
         let load_outcome = session.rollback_on_error(executed).await?;
         // This keeps the check out of the part that runs in order.
-        let checked = session.check_written_tables().await.map_err(GroupFailure::Other);
+        let checked = session.check_written_tables().await.map_err(GroupFailure::from);
         session.rollback_on_error(checked).await?;
-        let late = self.prepare(session, late).map_err(GroupFailure::Other);
+        let late = self.prepare(session, late).map_err(GroupFailure::from);
         let late = session.rollback_on_error(late).await?;
         if let Some(predecessor) = &mut self.predecessor
             && predecessor.wait_for(|is_committed| *is_committed).await.is_err()
@@ -137,9 +138,9 @@ impl QueuedTransaction {
     }
 
     /// Returns the statements for the effects, or hands the effects to the read-ahead and returns none.
-    fn prepare(&mut self, session: &ApplySession, effects: Vec<TableEffect>) -> Result<Vec<CheckedStatement>, Error> {
+    fn prepare(&mut self, session: &ApplySession, effects: Vec<TableEffect>) -> Result<Vec<CheckedStatement>, WriteHalt> {
         match &mut self.read_ahead {
-            Some(read_ahead) => read_ahead.extend(effects, &self.tables).map(|()| Vec::new()),
+            Some(read_ahead) => Ok(read_ahead.extend(effects, &self.tables).map(|()| Vec::new())?),
             None => self.statements(session, &effects),
         }
     }
@@ -161,7 +162,7 @@ impl QueuedTransaction {
         Ok(())
     }
 
-    fn statements(&self, session: &ApplySession, effects: &[TableEffect]) -> Result<Vec<CheckedStatement>, Error> {
+    fn statements(&self, session: &ApplySession, effects: &[TableEffect]) -> Result<Vec<CheckedStatement>, WriteHalt> {
         group_statements(
             effects,
             |id| Ok(&self.tables[&id]),

@@ -113,7 +113,7 @@ pub(crate) async fn read_progress(
     let job = quote::text(&job.0);
     let sql = format!("SELECT gtid_set FROM {table} WHERE job = {job} AND commit_seq > 0 ORDER BY incarnation DESC");
     match session.first::<String>(sql).await {
-        Err(error) if error.server_code() == Some(NO_SUCH_COLUMN) => Err(Error::waiting(
+        Err(error) if error.server_code() == Some(NO_SUCH_COLUMN) => Err(Error::blocked(
             format!("schema {meta_schema} on the source"),
             "its upgrade, because an older version of peer has created it",
             "a meta schema in the current format",
