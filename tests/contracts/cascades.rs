@@ -31,6 +31,8 @@ fn p1_cascade_through_the_old_table_of_an_online_change_reaches_its_child() {
         "RENAME TABLE middle TO _middle_old, _middle_new TO middle",
     ]);
     assert_rows(&cluster, "1a,2b");
+    let warns = || cluster.status().to_string().contains("misses the cascades");
+    assert!(warns(), "{:#}", cluster.status());
     cluster.on_source(&[
         "USE {}",
         "DELETE FROM top WHERE id = 2",
@@ -38,6 +40,7 @@ fn p1_cascade_through_the_old_table_of_an_online_change_reaches_its_child() {
         "DROP TABLE _middle_old",
     ]);
     assert_rows(&cluster, "1a");
+    assert!(!warns(), "{:#}", cluster.status());
 }
 
 #[test]

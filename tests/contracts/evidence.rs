@@ -324,6 +324,23 @@ fn p15_staging_table_does_not_replace_a_table_that_was_altered_meanwhile() {
     assert_rows(&cluster, "1a,2b");
 }
 
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_first_foreign_row_survives_a_statement_that_it_has_queued_behind() {
+    let cluster = cluster_with(
+        "queued",
+        &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"],
+        "where = \"id < 100\"",
+    );
+    cluster.start_job();
+    let reader = cluster.read_on_target("t");
+    cluster.on_source(&["TRUNCATE {}.t", "INSERT INTO {}.t VALUES (2, 'b', 1)"]);
+    await_statement(&cluster, "TRUNCATE");
+    cluster.on_target(&["INSERT INTO {}.t VALUES (900, 'z', 1)"]);
+    drop(reader);
+    assert_rows(&cluster, "2b,900z");
+}
+
 /// Waits until the target has been running a statement on `t` that begins with `prefix` for a second.
 fn await_statement(cluster: &TestCluster, prefix: &str) {
     let running = format!(

@@ -223,3 +223,56 @@ fn p15_rename_to_another_rule_asks_before_it_drops_rows_that_the_job_found() {
     cluster.await_failure("PEER1318");
     assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 1);
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_new_table_that_is_looked_up_does_not_bypass_on_ddl() {
+    let mut cluster = cluster_with(
+        "likegap",
+        &[
+            "CREATE TABLE {}.model (id INT PRIMARY KEY, v CHAR(1))",
+            "CREATE TABLE {}.first LIKE {}.model",
+        ],
+        "table = '/t|u|first/'",
+    );
+    cluster.job.sink = "on_ddl = { truncate = \"skip\" }\n".into();
+    cluster.start_job();
+    cluster.run_while_paused(&[
+        "CREATE TABLE {}.t LIKE {}.model",
+        "INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')",
+        "DELETE FROM {}.t WHERE id = 2",
+    ]);
+    assert_rows(&cluster, "1a");
+
+    cluster.run_while_paused(&[
+        "CREATE TABLE {}.u LIKE {}.model",
+        "INSERT INTO {}.u VALUES (1, 'a')",
+        "TRUNCATE {}.u",
+    ]);
+    assert_stops(&cluster, "PEER1318");
+    cluster.run_suggested_commands();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (3, 'c')"]);
+    assert_rows(&cluster, "1a,3c");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_table_does_not_leave_the_job_unnoticed_while_it_is_staged() {
+    let cluster = cluster_with(
+        "stagedout",
+        &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"],
+        "table = \"t\"\nwhere = \"id < 100\"",
+    );
+    cluster.start_job();
+    cluster.run_while_paused(&[
+        "ALTER TABLE {}.t ADD a INT AUTO_INCREMENT UNIQUE",
+        "INSERT INTO {}.t (id) VALUES (2)",
+        "RENAME TABLE {}.t TO {}.outside",
+        TABLE,
+        "INSERT INTO {}.t VALUES (3, 'c', 1)",
+    ]);
+    assert_stops(&cluster, "PEER1318");
+    PrintedFix::await_for(&cluster, "PEER1318").recover(&cluster);
+    assert_rows(&cluster, "3c");
+    assert_eq!(cluster.target_number("SELECT SUM(id) FROM {}.outside"), 1);
+}

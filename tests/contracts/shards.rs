@@ -219,3 +219,46 @@ fn shards_with_different_definitions_pass_the_check() {
     cluster.cli(&["submit", &cluster.file()]);
     assert_rows(&cluster, "1a,11b");
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_merged_child_keeps_its_foreign_key_when_its_parent_is_set_aside() {
+    let children = "[[tables]]\nschema = \"{}\"\ntable = \"child\"\nmerge = true";
+    let setup = [
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, v CHAR(1)); INSERT INTO {}.t VALUES (1, 'a')",
+        "CREATE TABLE {}.child (id INT PRIMARY KEY, CONSTRAINT f FOREIGN KEY (id) REFERENCES {}.t (id))",
+    ];
+    let cluster = cluster_with("asideparent", &setup, &format!("table = \"t\"\n{children}"));
+    cluster.start_job();
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    cluster.on_target(&["RENAME TABLE {}.t TO {}.backup"]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    cluster.job_command("resume");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
+    assert_rows(&cluster, "1a,2b");
+    let parent = "SELECT referenced_table_name FROM information_schema.referential_constraints WHERE constraint_schema = '{}'";
+    assert_eq!(cluster.text(&servers().target, parent), "t");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_advice_to_set_a_table_aside_names_a_job_that_has_finished() {
+    let setup = [
+        "CREATE TABLE {}.s1 (id INT PRIMARY KEY, v CHAR(1), n INT); INSERT INTO {}.s1 VALUES (1, 'a', 1)",
+        "CREATE TABLE {}.t LIKE {}.s1; INSERT INTO {}.t VALUES (11, 'b', 1)",
+    ];
+    let cluster = cluster_with("finished", &setup, LOW);
+    cluster.start_job();
+    let ends = (cluster.source, servers().target);
+    cluster.submit_other("once", ends, "\"snapshot-only\"", "where = \"id >= 10\"", &[]);
+    cluster.await_job_state("once", "done");
+    let convert = |table| cluster.on_source(&[&format!("ALTER TABLE {{}}.{table} MODIFY n INT UNSIGNED")]);
+    convert("s1");
+    let fix = PrintedFix::await_for(&cluster, "PEER1315").follow("on every shard", || convert("t"));
+    assert!(fix.text().contains("also resynchronize once"), "{}", fix.text());
+    fix.recover(&cluster);
+    cluster.cli(&["resync", "once", "--yes"]);
+    cluster.await_rows(servers().target, "1a,11b");
+    cluster.on_target(&["DROP DATABASE {}_before_peer"]);
+}

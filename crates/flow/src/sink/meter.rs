@@ -84,6 +84,7 @@ struct State {
     causes: BTreeMap<StallSource, Diagnostic>,
     lost_commits: Option<Diagnostic>,
     source_warning: Option<Diagnostic>,
+    table_warnings: Vec<Diagnostic>,
     is_resync_pending: bool,
     /// Transactions that are applied on the target but that recent heartbeats show as uncommitted on the source, and when this
     /// was first seen.
@@ -349,6 +350,11 @@ impl SinkMeter {
         self.table_stats.set_tables(tables, kind_of);
     }
 
+    /// Replaces the warnings that follow from the definitions of the job's tables.
+    pub fn set_table_warnings(&self, warnings: Vec<Diagnostic>) {
+        self.state.lock().table_warnings = warnings;
+    }
+
     /// Counts changes that have been applied. The ids in `tally` are indexes into `tables`.
     pub fn count_changes(&self, tally: &ChangeTally, tables: &[SourceTable]) {
         self.table_stats.add_changes(tally, tables);
@@ -482,6 +488,7 @@ impl SinkMeter {
             && state.lag.is_caught_up(now);
         status.warnings.extend(state.lost_commits.clone());
         status.warnings.extend(state.source_warning.clone());
+        status.warnings.extend(state.table_warnings.clone());
         status.warnings.extend(self.feed.inherited_warning());
         status.warnings.sort_by_key(|warning| warning.code.number());
         self.feed.set_caught_up(status.caught_up);

@@ -85,6 +85,8 @@ pub struct Session {
     is_gone: bool,
     /// The origin that this session records in a comment on its DDL statements. No comment is added if the origin is local.
     origin: Origin,
+    /// Whether a schema change is sent again after its wait for a lock has timed out.
+    repeats_lock_waits: bool,
     /// See `guard_definitions`.
     definition_guard: String,
     /// The schemas that the login's secret allows.
@@ -146,6 +148,7 @@ impl Session {
             has_failed: false,
             is_gone: false,
             origin: Origin::default(),
+            repeats_lock_waits: true,
             definition_guard: String::new(),
             lacked_channel_privilege: false,
             allowed_schemas: credentials.schemas,
@@ -285,6 +288,14 @@ impl Session {
     /// statement affected.
     pub async fn execute(&mut self, sql: impl AsRef<str>) -> Result<u64, Error> {
         self.execute_shown_as(sql.as_ref(), Some(sql.as_ref())).await
+    }
+
+    pub(crate) fn repeats_lock_waits(&self) -> bool {
+        self.repeats_lock_waits
+    }
+
+    pub(crate) fn set_repeats_lock_waits(&mut self, repeats: bool) {
+        self.repeats_lock_waits = repeats;
     }
 
     pub(crate) async fn set_lock_timeout(&mut self, timeout: LockTimeout) -> Result<(), Error> {

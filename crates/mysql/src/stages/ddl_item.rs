@@ -68,7 +68,7 @@ pub(crate) async fn complete(
                 .map(Box::new);
         }
     }
-    close_gaps(&mut session, ddl, tables).await?;
+    close_gaps(&mut session, ddl, spec, tables).await?;
     session.close().await;
     Ok(())
 }
@@ -127,14 +127,15 @@ pub(crate) async fn adopt_working_tables(
 }
 
 /// Lets the stream apply all later changes to the tables that were looked up, unless the backlog may change their definitions. The copy
-/// of a table that is not in `known` includes those changes, except for an archive.
-async fn close_gaps(session: &mut Session, ddl: &mut Ddl, known: &[SourceTable]) -> Result<(), Error> {
+/// of a table that is not in `known` includes those changes, except for an archive, and for what `on_ddl` would skip.
+async fn close_gaps(session: &mut Session, ddl: &mut Ddl, spec: &JobSpec, known: &[SourceTable]) -> Result<(), Error> {
+    let has_policy = spec.sink.as_mysql().is_some_and(|sink| !sink.on_ddl.applies_all());
     let replacements: Vec<_> = ddl
         .steps
         .iter_mut()
         .filter_map(|step| match step {
             DdlStep::Replace { table, by: Some(by) }
-                if enters_by_resync(&by.table) || known.iter().any(|known| known.name == *table) =>
+                if has_policy || enters_by_resync(&by.table) || known.iter().any(|known| known.name == *table) =>
             {
                 Some(by)
             }

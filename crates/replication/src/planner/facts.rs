@@ -9,6 +9,7 @@ use peer_schema::table::SourceTable;
 use crate::contract::RowSet;
 use crate::ddl::takeover::JournalEntry;
 use crate::ids::JobId;
+use crate::planner::step::Step;
 
 /// `None` until it has been read.
 pub(super) type MaybeRead<T> = Option<T>;
@@ -102,6 +103,20 @@ impl TargetFacts {
 
     pub fn locked_tables(&self) -> impl Iterator<Item = &TableName> {
         self.tables.iter().filter(|(_, table)| table.is_locked).map(|(name, _)| name)
+    }
+
+    /// Whether `step` may harm a row that a search has not found, so that it must not wait for its lock a second time. The writes that
+    /// have queued behind it run when it gives up.
+    pub fn may_expire_for(&self, step: &Step) -> bool {
+        let has_empty_search = |table: &FoundTable| table.searches.iter().any(|(_, has_rows)| !has_rows);
+        let may_harm_rows =
+            matches!(step, Step::Alter(_) | Step::ExchangePartition { .. } | Step::Rename(_)) || !step.destroys().is_empty();
+        may_harm_rows
+            && step
+                .tables()
+                .into_iter()
+                .filter_map(|name| self.table(name))
+                .any(has_empty_search)
     }
 
     /// Forgets what a change to a table may have outdated.

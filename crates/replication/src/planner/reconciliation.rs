@@ -436,9 +436,15 @@ impl<'a> Reconciliation<'a> {
             is_helper_table(&key.parent.table) && self.wanted.foreign_keys.iter().any(|new| new.columns == key.columns)
         };
         let is_owned = |key: &ForeignKey| has_key(recorded, key) || has_key_name(recorded, key) || is_leftover(key);
-        table.foreign_keys.retain(|own| has_key(self.wanted, own) || !is_owned(own));
+        let is_outdated = |own: &mut ForeignKey| !has_key(self.wanted, own) && is_owned(own);
+        let outdated: Vec<ForeignKey> = table.foreign_keys.extract_if(.., is_outdated).collect();
         for new in &self.wanted.foreign_keys {
-            if (restores || !has_key(recorded, new)) && !has_key(table, new) && self.all_shards(|shard| has_key(shard, new)) {
+            // A key follows its parent if an operator sets that aside, so the table has not lost it.
+            let has_moved = outdated.iter().any(|own| own.name == new.name);
+            if (restores || has_moved || !has_key(recorded, new))
+                && !has_key(table, new)
+                && self.all_shards(|shard| has_key(shard, new))
+            {
                 table.foreign_keys.push(new.clone());
             }
         }

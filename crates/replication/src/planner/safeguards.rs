@@ -14,7 +14,7 @@ use crate::planner::plan::{Halt, Planned};
 use crate::planner::reconciliation::ColumnConflict;
 use crate::planner::rules::Tenancy;
 use crate::planner::stops::unsuitable;
-use crate::planner::writers::{Writer, next_recreation};
+use crate::planner::writers::{self, Writer, next_recreation};
 
 /// No value is changed silently, and zero dates are accepted.
 pub(super) const LOSSLESS_MODE: u64 =
@@ -142,12 +142,10 @@ pub(super) fn set_aside(draft: &Draft<'_>, table: &SourceTable, others: &[Writer
     if !others.is_empty() {
         fix = Action::manual("make the same change on every shard").then(fix);
     }
-    let has_other_job = others.iter().any(|other| other.job.is_some());
-    let note = if has_other_job {
-        "If several jobs print this statement, run it only once."
-    } else {
-        ""
-    };
+    // A job that has finished its copy would not notice that its rows are gone.
+    let note = writers::other_jobs(others)
+        .map(|jobs| format!("Rename the table only once, and also resynchronize {jobs}."))
+        .unwrap_or_default();
     Ok(fix.then(Remedy::Resync).note(note))
 }
 

@@ -164,6 +164,10 @@ pub(super) fn report_lost_rows(draft: &mut Draft<'_>, writers: &[Writer]) -> Pla
     if draft.exists(first.table.target_name())? {
         return Ok(());
     }
+    if let Some(jobs) = other_jobs(writers) {
+        let message = "the table is created again, and lacks the rows of other jobs until they are resynchronized";
+        draft.warn(Some(first.table.target_name()), message, Some(jobs.into()));
+    }
     let tables = writers
         .iter()
         .map(|writer| (job_of(draft, writer), writer.table.name.clone()))
@@ -172,6 +176,13 @@ pub(super) fn report_lost_rows(draft: &mut Draft<'_>, writers: &[Writer]) -> Pla
         notice: Notice::LostRows,
         tables,
     })
+}
+
+/// Lists the other jobs among `writers`; `None` if there are none.
+pub(super) fn other_jobs(writers: &[Writer]) -> Option<String> {
+    let jobs = writers.iter().filter_map(|writer| writer.job.as_ref());
+    let names = jobs.map(|job| &job.name.0).unique().join(", ");
+    (!names.is_empty()).then_some(names)
 }
 
 /// Returns the number of the next time that one of a table's writers creates it again.

@@ -57,7 +57,13 @@ impl PlanRunner {
             }
             for step in steps {
                 debug!(step = %Redactable::sensitive(step.to_string()), "changing the target");
-                let Err(error) = Box::pin(self.executor.execute(&step, committer, &mut self.facts)).await else {
+                // After a lock wait timeout, the job then plans again, as it does after a crash.
+                self.executor
+                    .session()
+                    .set_repeats_lock_waits(!self.facts.may_expire_for(&step));
+                let executed = Box::pin(self.executor.execute(&step, committer, &mut self.facts)).await;
+                self.executor.session().set_repeats_lock_waits(true);
+                let Err(error) = executed else {
                     done.push(step);
                     continue;
                 };

@@ -73,7 +73,7 @@ pub(crate) async fn statement(session: &mut Session, sql: &str, tables: &[&Table
     loop {
         tries += 1;
         match session.execute_one(sql.as_bytes(), STATEMENT_TIMEOUT).await {
-            Err(error) if error.is_lock_conflict() && tries < LOCK_ATTEMPTS => {}
+            Err(error) if error.is_lock_conflict() && tries < LOCK_ATTEMPTS && session.repeats_lock_waits() => {}
             outcome => return outcome,
         }
     }

@@ -7,7 +7,7 @@ use peer_schema::table::SourceTable;
 
 use crate::contract::{ForeignParts, RowSet, SurplusRows, surplus_rows};
 use crate::ddl::takeover::{Attempt, TakeoverDecision, verdict};
-use crate::diagnostic::Diagnostic;
+use crate::diagnostic::{Action, Diagnostic, Remedy};
 use crate::planner::draft::Draft;
 use crate::planner::plan::{Planned, gather};
 use crate::planner::rules::{Reaction, TableEvent};
@@ -16,6 +16,7 @@ use crate::planner::schema_change::alter::{self, AlteredTable};
 use crate::planner::schema_change::row_risks::{discarded_by_resync, react};
 use crate::planner::schema_change::statement::PlannedStatement;
 use crate::planner::schema_change::target_change::TargetChange;
+use crate::redactable;
 use crate::stream::{DdlKind, DdlStep};
 
 #[derive(Debug, Default)]
@@ -47,6 +48,7 @@ pub(super) fn review(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, ta
     if statement.applies() && !statement.is_renamed {
         objections.push(review_whole_tables(draft, statement, &mut review.confined_tables)?);
         objections.push(gap_objection(draft, statement, tables)?);
+        objections.push(departure_objection(statement));
     }
     objections.extend([resync_objection(statement), staging_objection(statement)]);
     for step in &statement.ddl.steps {
@@ -114,8 +116,12 @@ fn objection_to(statement: &PlannedStatement<'_>, reason: &str, losses: Vec<Opti
 
 fn gap_objection(draft: &Draft<'_>, statement: &PlannedStatement<'_>, tables: &[SourceTable]) -> Planned<Option<Diagnostic>> {
     let losses = gather(statement.ddl.gaps().map(|(name, successor)| {
-        if statement.outcome.table(name).is_none() && statement.request.wanted.keeps_deleted_rows(name) {
+        let is_new = statement.outcome.table(name).is_none();
+        if is_new && statement.request.wanted.keeps_deleted_rows(name) {
             return Ok(Some(format!("the rows that the source has since deleted from {name}")));
+        }
+        if is_new && !draft.settings.on_ddl.applies_all() {
+            return Ok(Some(format!("what `on_ddl` protects in {name}")));
         }
         at_risk_in_gap(draft, tables, name, successor)
     }))?;
@@ -123,6 +129,26 @@ fn gap_objection(draft: &Draft<'_>, statement: &PlannedStatement<'_>, tables: &[
         statement,
         "the job cannot follow a table through the binary log",
         losses,
+    ))
+}
+
+/// Returns the objection to a rename that takes a table out of the job while only its staging table receives changes.
+fn departure_objection(statement: &PlannedStatement<'_>) -> Option<Diagnostic> {
+    let moves = statement.ddl.steps.iter().flat_map(|step| match step {
+        DdlStep::Rename { moved, .. } => moved.as_slice(),
+        _ => &[],
+    });
+    let mut leaving = moves
+        .filter(|(_, to)| to.is_none())
+        .filter_map(|(from, _)| statement.outcome.table(from));
+    let name = leaving.find(|table| table.state.is_staged)?.target_name();
+    Some(statement.not_replicable(
+        redactable!(
+            "`{}`, which takes {name} out of the job before its new copy is complete",
+            statement.ddl.excerpt()
+        ),
+        "a table that is up to date when it leaves the job",
+        Action::from(Remedy::Approve).note("The renamed table then keeps its old definition and rows on the target."),
     ))
 }
 
