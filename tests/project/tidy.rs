@@ -294,6 +294,33 @@ fn process_list_table_is_queried_in_one_module() {
     );
 }
 
+/// The compiler does not report a public function that nobody calls.
+#[test]
+fn public_functions_are_named_outside_their_crate() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut paths = Vec::new();
+    for folder in ["src", "crates", "tests", "benches"] {
+        collect(&root.join(folder), &mut paths);
+    }
+    paths.push(root.join("fuzz/main.rs"));
+    let is_separator = |c: char| !c.is_alphanumeric() && c != '_';
+    let mut owners: BTreeMap<String, BTreeSet<PathBuf>> = BTreeMap::new();
+    for path in paths {
+        let owner: PathBuf = path.strip_prefix(root).unwrap().components().take(3).collect();
+        let text = fs::read_to_string(&path).unwrap();
+        for word in text.split(is_separator).collect::<BTreeSet<_>>() {
+            owners.entry(word.to_owned()).or_default().insert(owner.clone());
+        }
+    }
+    let breaches = violations_in(&sources(), |source, line| {
+        let is_public = source.path.starts_with("crates/") && line.trim_start().starts_with("pub ");
+        let name = line.split_once(" fn ").and_then(|(_, rest)| rest.split(is_separator).next());
+        let unused = name.filter(|name| is_public && owners[*name].len() == 1);
+        unused.map(|name| format!("`{name}`")).into_iter().collect()
+    });
+    assert_clean("Use `pub(crate)` for a function that no other crate calls", &breaches);
+}
+
 #[test]
 fn every_module_of_the_mysql_crate_is_in_a_folder() {
     let is_loose = |name: &str| !name.contains('/') && name != "lib.rs";

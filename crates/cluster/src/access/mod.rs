@@ -18,4 +18,4 @@ pub use provenance::{Introducer, Provenance};
 pub use revocation::RevocationList;
 pub use role::Role;
 pub use row_ownership::ExistingRows;
-pub use token::{NewToken, TOKEN_PREFIX, TokenError, TokenNote, TokenRecord, TokenRefusal, TokenTable};
+pub use token::{NewToken, TOKEN_PREFIX, TokenError, TokenRecord, TokenRefusal, TokenTable};

@@ -4,5 +4,5 @@
 mod paxos;
 mod queue;
 
-pub use paxos::{Ballot, PaxosAcceptor, PaxosValue, Proposal, Votes, is_accepted, next_value};
+pub use paxos::{PaxosAcceptor, Proposal, Votes, is_accepted, next_value};
 pub use queue::{CandidateStep, ElectionCandidate, ElectionQueue, LeaseTracker};

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::election::queue::{CandidateStep, ElectionQueue};
 
 /// Orders proposals: a round number, and a random number that breaks ties within a round.
-pub type Ballot = (u64, u64);
+pub(crate) type Ballot = (u64, u64);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PaxosValue {

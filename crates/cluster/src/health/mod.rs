@@ -13,5 +13,5 @@ pub mod timeline;
 mod evaluation_tests;
 
 pub use observed_lags::ObservedLags;
-pub use stages::{Bottleneck, JobStages, StageBacklog};
+pub use stages::{Bottleneck, JobStages};
 pub use summary::{Desired, JobPhase, JobSummary};

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::health::summary::JobPhase;
 
 /// Number of rows for `TableRange::Notable`.
-pub const NOTABLE_MAX: usize = 100;
+pub(crate) const NOTABLE_MAX: usize = 100;
 /// Number of rows for `TableRange::After`. Even with the longest names, they fit in a message between peers.
 const PAGE_ROWS: usize = 500;
 /// Memory for the pages of one list, which is enough for about 30,000 tables.

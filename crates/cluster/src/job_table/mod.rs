@@ -12,8 +12,6 @@ pub mod versions;
 
 pub use database_group::{DatabaseGroup, unknown_group};
 pub use failure::{Cause, MOVES_MAX, Move, RunId};
-pub use record::{
-    Claim, Dot, DotError, FirstCommit, HistoryEntry, Hold, HoldKind, JobRecord, LastProgress, MirroredFrom, PastSpec, SpecEntry,
-};
+pub use record::{Claim, Dot, FirstCommit, HistoryEntry, Hold, HoldKind, JobRecord, LastProgress, SpecEntry};
 pub use register::{Register, RegisterWrite};
 pub use task_report::{ERRORS_MAX, RetryReport, TaskBrief, TaskReport, VerifyBrief};

@@ -12,6 +12,6 @@ pub mod fuzz_entry;
 pub(crate) mod partition_reader;
 pub(crate) mod producer;
 
-pub use cluster::{ClientSettings, ClientTls, KafkaClient, ReadLimit, SaslLogin};
-pub use error::{ClientError, RejectedSetting};
+pub use cluster::{ClientSettings, KafkaClient, ReadLimit};
+pub use error::ClientError;
 pub use producer::{KafkaProducer, ProducerSettings};

@@ -33,4 +33,4 @@ mod transaction;
 pub use encoder::Encoder;
 pub use error::FormatError;
 pub use loss::Loss;
-pub use record::{ChunkPosition, Record, RecordHeaders, RecordSource, SchemaEvent, TopicUse};
+pub use record::{ChunkPosition, Record, RecordSource, SchemaEvent};

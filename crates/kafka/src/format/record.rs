@@ -6,7 +6,7 @@ use peer_schema::sql::name::TableName;
 use peer_schema::table::TargetTable;
 
 /// The headers of a record, as names and values.
-pub type RecordHeaders = Vec<(&'static str, Bytes)>;
+pub(crate) type RecordHeaders = Vec<(&'static str, Bytes)>;
 
 /// The headers of a record that lacks values, because it was too large.
 pub(crate) const OMITTED_HEADER: &str = "__peer.omitted";

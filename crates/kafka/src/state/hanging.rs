@@ -6,7 +6,7 @@
 
 /// Records from an earlier producer of the job that are not followed by a transaction marker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HangingTransaction {
+pub(crate) struct HangingTransaction {
     pub topic: String,
     pub partition: u32,
     pub start_offset: i64,

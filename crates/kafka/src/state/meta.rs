@@ -50,7 +50,7 @@ fn survives_purge(key: &str) -> bool {
 pub(crate) type MetaRecord = (String, Option<Bytes>);
 
 /// Partially committed source transactions, keyed by GTID, with the number of committed changes per table.
-pub type SplitTransactions = BTreeMap<String, Vec<(TableName, u64)>>;
+pub(crate) type SplitTransactions = BTreeMap<String, Vec<(TableName, u64)>>;
 
 /// A required record is missing or cannot be parsed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

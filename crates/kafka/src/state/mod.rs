@@ -15,6 +15,4 @@ pub(crate) mod stale;
 pub(crate) mod table_changes;
 pub(crate) mod writers;
 
-pub use fence::FenceRecord;
-pub use hanging::HangingTransaction;
-pub use meta::{CorruptMeta, MetaContent, SplitTransactions};
+pub use meta::MetaContent;

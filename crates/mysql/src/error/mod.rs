@@ -413,7 +413,7 @@ impl Error {
         }
     }
 
-    pub fn is_missing_privilege(&self) -> bool {
+    pub(crate) fn is_missing_privilege(&self) -> bool {
         self.server_code().is_some_and(|code| RIGHTS.contains(&code))
     }
 

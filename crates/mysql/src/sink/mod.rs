@@ -28,10 +28,7 @@ mod target_server;
 mod target_tables;
 pub mod writer;
 
-pub use committer::Committer;
 pub use current_contracts::refresh_contracts;
 pub use owner::Owner;
-pub use table_manager::TableManager;
 pub use target::Target;
 pub use target_server::{TargetServers, TargetSpec};
-pub use target_tables::TargetTables;

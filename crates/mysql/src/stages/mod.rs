@@ -29,6 +29,6 @@ pub use chunk_tasks::ChunkTasks;
 pub use image_minimizer::ImageMinimizer;
 pub use interleaver::Interleaver;
 pub use projector::Projector;
-pub use scope_lookup::{AwaitedBacklog, ScopeLookup};
+pub use scope_lookup::ScopeLookup;
 pub use shared_source::{DUMP_HEARTBEAT, SharedSources};
 pub use source_flow::MysqlSource;

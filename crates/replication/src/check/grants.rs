@@ -485,7 +485,7 @@ impl GrantScope {
         }
     }
 
-    pub fn is_allowed_by(&self, allowed: &AllowedSchemas) -> bool {
+    pub(crate) fn is_allowed_by(&self, allowed: &AllowedSchemas) -> bool {
         match self {
             Self::Table(schema, _) | Self::Schema(schema) => allowed.allows(schema),
             Self::Prefix(prefix) => allowed.allows_prefix(prefix),

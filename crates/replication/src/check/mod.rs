@@ -11,7 +11,7 @@ pub mod overlap;
 mod report;
 mod table_plan;
 
-pub use catalog::{CatalogEntry, CatalogSchema, SourceCatalog};
+pub use catalog::{CatalogEntry, SourceCatalog};
 pub use connections::{ConnectionBudget, Shortage};
 pub use grants::{
     AccountGrants, BINLOG_PRIVILEGES, CHANNEL_PRIVILEGES, DEFINITION_PRIVILEGES, GROUP_MEMBERS, GrantRequirement, GrantScope,

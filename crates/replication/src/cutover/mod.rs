@@ -7,5 +7,5 @@ pub mod failback;
 pub mod restoration;
 mod server_command;
 
-pub use decision::{CutoverServer, DecisionRow, OtherCutover, ServerChange, WriteAccess};
+pub use decision::{CutoverServer, DecisionRow, ServerChange, WriteAccess};
 pub use server_command::{CutoverParams, ServerCommand, ServerReply, ServerSurvey, SourceViolation, StandbyState};

@@ -155,7 +155,7 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
 
 /// Returns why the rows of the ghost table may differ from those that an `ALTER TABLE` from `before` to `after` gives, for reasons
 /// that lie in the tool's run; `None` if there is no such reason. `peer_schema::definition::safety` judges the change itself.
-pub fn mismatch_reason(ghost: &GhostTable, before: &SourceTable, after: &SourceTable) -> Option<String> {
+pub(crate) fn mismatch_reason(ghost: &GhostTable, before: &SourceTable, after: &SourceTable) -> Option<String> {
     let is_lost = |old: &ForeignKey| !after.definition.cascading_keys().any(|new| new.is_equivalent(old));
     let reason = if ghost.tool.is_none() {
         "the binary log does not show that gh-ost or pt-online-schema-change filled the new table"
@@ -193,7 +193,7 @@ pub fn swap_intent(ghost: &GhostTable, before: &SourceTable) -> ChangeIntent {
 
 /// Like `swap_intent`, for the rows that the tool has not seen. A column is renamed or dropped only if a statement on the ghost table
 /// says so. One that is dropped and added again keeps its values, as it does with the tools.
-pub fn logged_intent(ghost: &GhostTable, before: &SourceTable) -> ChangeIntent {
+pub(crate) fn logged_intent(ghost: &GhostTable, before: &SourceTable) -> ChangeIntent {
     let mut intent = ChangeIntent {
         repartitions: true,
         ..ChangeIntent::default()

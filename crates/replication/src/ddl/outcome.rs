@@ -127,7 +127,7 @@ impl DdlOutcome {
     }
 
     /// Returns the target schemas whose tables all come from the altered schema. Used for `DdlStep::AlterSchema`.
-    pub fn exclusive_target_schemas(&self) -> &BTreeSet<String> {
+    pub(crate) fn exclusive_target_schemas(&self) -> &BTreeSet<String> {
         &self.exclusive_target_schemas
     }
 
@@ -189,14 +189,14 @@ impl DdlOutcome {
     }
 
     /// Starts the copy of a known table from its beginning.
-    pub fn schedule_recopy(&mut self, name: &TableName, old_rows: ExistingRowsAction) {
+    pub(crate) fn schedule_recopy(&mut self, name: &TableName, old_rows: ExistingRowsAction) {
         if let Some(entry) = self.entry_mut(name) {
             entry.schedule_recopy(old_rows);
         }
     }
 
     /// Records that a table gets its missing indexes after its last chunk.
-    pub fn defer_indexes(&mut self, name: &TableName) {
+    pub(crate) fn defer_indexes(&mut self, name: &TableName) {
         if let Some(row) = self.entry_mut(name).and_then(|entry| entry.copy.as_mut()) {
             row.lacks_indexes = true;
         }
@@ -291,7 +291,7 @@ impl DdlOutcome {
     }
 
     /// Updates the foreign keys of other tables for the columns that `ddl` renames in `parent`.
-    pub fn follow_columns(&mut self, parent: &TableName, ddl: &Ddl) {
+    pub(crate) fn follow_columns(&mut self, parent: &TableName, ddl: &Ddl) {
         let is_child = |entry: &&mut Entry| entry.table.name != *parent && !entry.is_ahead(&ddl.gtid);
         let tables = self.entries.iter_mut().filter(is_child).map(|entry| &mut entry.table);
         for child in tables.chain(self.catalog.ghosts_mut().iter_mut().map(|ghost| &mut ghost.definition)) {

@@ -48,7 +48,7 @@ impl Default for DdlPolicy {
 
 impl DdlPolicy {
     /// Whether `apply` is the operator's choice for this kind, and not only the default.
-    pub fn applies_explicitly(&self, kind: DdlKind) -> bool {
+    pub(crate) fn applies_explicitly(&self, kind: DdlKind) -> bool {
         matches!(self, Self::ByKind(actions) if actions.get(&kind) == Some(&DdlAction::Apply))
     }
 

@@ -139,7 +139,7 @@ impl RebuildDefinitions<'_> {
     }
 
     /// Whether the change may have to read every row. Removing indexes and constraints never does.
-    pub fn may_read_rows(self) -> bool {
+    pub(crate) fn may_read_rows(self) -> bool {
         let Self { before, after, .. } = self;
         before.columns != after.columns
             || before.options != after.options
@@ -194,7 +194,8 @@ fn compare_alike(old: &ColumnKind, new: &ColumnKind) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stream::{CopyRow, OnlineTool};
+    use crate::stream::CopyRow;
+    use crate::stream::catalog::OnlineTool;
 
     const PLAIN: &str = "id int NOT NULL, v int, PRIMARY KEY (id)";
 

@@ -29,7 +29,7 @@ fn stable_text(definition: &TableDefinition) -> String {
 /// A different hash does not prove that such a change has run: an operator may have changed something else, and a hash from before
 /// an upgrade may differ although the table does not. If `current` has neither the old nor the new form of any changed line, the
 /// change is repeated, unless it renames something, because a second exchange of names would undo the first.
-pub fn wording_effect(change: TableChange<'_>, current: &TableDefinition) -> Option<bool> {
+pub(crate) fn wording_effect(change: TableChange<'_>, current: &TableDefinition) -> Option<bool> {
     let [before, after, current] = [change.before, change.after, current].map(comparable_lines);
     let (added, removed) = (&after - &before, &before - &after);
     let renames = !change.intent.renamed_columns.is_empty() || !change.intent.renamed_indexes.is_empty();
@@ -128,7 +128,7 @@ impl Attempt {
 
     /// Whether an operator has restarted the job since it reported this reason. `restarts` is the current number of restarts. A
     /// statement that was already started counts as approved.
-    pub fn is_approved(&self, reason: ApprovalReason, restarts: u64) -> bool {
+    pub(crate) fn is_approved(&self, reason: ApprovalReason, restarts: u64) -> bool {
         match self {
             Self::Asked { reasons, .. } => reasons.iter().any(|(reported, then)| *reported == reason && restarts > *then),
             attempt => attempt.is_begun(),

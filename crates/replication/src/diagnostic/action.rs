@@ -268,7 +268,7 @@ impl Action {
 
     /// Adds the step that submits an edited job file.
     #[must_use]
-    pub fn then_update(self) -> Self {
+    pub(crate) fn then_update(self) -> Self {
         self.then(Self::of_steps([ActionStep::Update]))
     }
 

@@ -13,5 +13,5 @@ pub mod redactable;
 pub(crate) use action::backup_name;
 pub use action::{Action, ActionLine, Remedy, Side};
 pub use disposition::Disposition;
-pub use error_code::{ErrorCode, ParseErrorCodeError};
+pub use error_code::ErrorCode;
 pub use message::{Diagnostic, Diagnostics, Severity};

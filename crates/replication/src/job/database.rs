@@ -64,7 +64,7 @@ pub fn is_loopback(host: &str) -> bool {
 
 impl DatabaseSpec {
     /// Whether this is another machine that may be reached without TLS.
-    pub fn allows_plain_text(&self) -> bool {
+    pub(crate) fn allows_plain_text(&self) -> bool {
         matches!(self.tls, TlsMode::Preferred | TlsMode::Disabled) && !is_loopback(&self.host)
     }
 

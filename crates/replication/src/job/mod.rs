@@ -33,8 +33,8 @@ pub use schema::json_schema;
 pub use setting::Setting;
 pub use spec::{
     AFFINITY_OPERATORS, Affinity, ApplySpec, ChosenPeer, Compression, ConnectionLimit, Constraint, CopySpec, ExistingTable,
-    JobSpec, LinkSpec, MysqlSink, OPERATORS, Preferences, SERVERS_MAX, SinkSpec, SinkTaskSpec, SourceSpec, Spread, SpreadTarget,
-    StartPoint, Task, ThreadLimit, source_endpoint, target_servers,
+    JobSpec, LinkSpec, MysqlSink, OPERATORS, Preferences, SERVERS_MAX, SinkSpec, SourceSpec, Spread, SpreadTarget, StartPoint,
+    Task, ThreadLimit, source_endpoint, target_servers,
 };
 pub use status::{
     Activity, CopySuspension, DefinitionProgress, DurablePosition, KindGroup, LargeTransaction, LockHolder, LockWait,

@@ -167,7 +167,7 @@ impl Account {
 
     /// Returns the account with only its privileges on `schemas`. It has no roles, but is granted their privileges directly.
     #[must_use]
-    pub fn confined_to(&self, schemas: &[String]) -> Self {
+    pub(crate) fn confined_to(&self, schemas: &[String]) -> Self {
         let mut confined = self.clone();
         confined.namesake_privileges.union(&self.role_privileges);
         confined.role_privileges = PrivilegeSet::default();

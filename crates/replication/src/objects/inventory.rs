@@ -282,10 +282,6 @@ impl Inventory {
         Self { items }
     }
 
-    pub fn of_objects<'a>(objects: impl IntoIterator<Item = &'a ServerObject>, filter: &ItemFilter) -> Self {
-        Self::new(objects.into_iter().map(|object| (object.into(), None)), filter)
-    }
-
     pub fn items(&self) -> &[InventoryItem] {
         &self.items
     }

@@ -21,11 +21,12 @@ pub use inventory::{
     format_items, has_wildcard,
 };
 pub use name::{AccountName, ObjectKind, ServerObject};
-pub use needs::{ObjectNeed, PrivilegeLevel, ServerClass};
+pub(crate) use needs::ServerClass;
+pub use needs::{ObjectNeed, PrivilegeLevel};
 pub use privilege::{
     ALL_PRIVILEGES, GrantLine, GrantObject, Privilege, PrivilegeSet, SCHEMA_PRIVILEGES, matches_schema, schema_pattern,
 };
-pub use program::{Program, ProgramContext, SavedProgram};
+pub use program::{Program, ProgramContext};
 pub use sealed::{PackedObjects, SealKey};
 pub use selection::{ObjectSelector, may_change_objects};
 pub use set::{DefinerLimit, InstallReport, InstallStage, ObjectSet};

@@ -347,7 +347,7 @@ impl PrivilegeSet {
 
     /// Returns what these privileges allow within `schemas`, as privileges on those schemas and their objects.
     #[must_use]
-    pub fn confined_to(&self, schemas: &[String]) -> Self {
+    pub(crate) fn confined_to(&self, schemas: &[String]) -> Self {
         let mut confined = Self::default();
         for privilege in &self.granted {
             let possible: &[&str] = match privilege.object {

@@ -28,7 +28,7 @@ pub fn has_same_order(table: &TargetTable, target: &TableDefinition) -> bool {
 
 /// Removes the unique keys from `after` that stale rows could violate, because `current` does not enforce them yet. The key that
 /// identifies the rows stays. Returns whether any was removed.
-pub fn defer_unique_keys(after: &mut TableDefinition, current: &TableDefinition) -> bool {
+pub(crate) fn defer_unique_keys(after: &mut TableDefinition, current: &TableDefinition) -> bool {
     let row_key = after.row_key().map(|index| index.name.clone());
     let count = after.indexes.len();
     after.indexes.retain(|index| {
@@ -45,7 +45,7 @@ fn is_same(one: &Index, other: &Index) -> bool {
 ///
 /// # Errors
 /// The table's rule needs such a column.
-pub fn without_skipped_columns(
+pub(crate) fn without_skipped_columns(
     known: &SourceTable,
     table: SourceTable,
     policy: &DdlPolicy,
@@ -63,7 +63,7 @@ pub fn without_skipped_columns(
 }
 
 /// Returns the target's names of the columns that the source has lost since `known`, and that `on_ddl` does not let the job drop.
-pub fn protected_columns(known: &SourceTable, table: &SourceTable, policy: &DdlPolicy) -> Vec<String> {
+pub(crate) fn protected_columns(known: &SourceTable, table: &SourceTable, policy: &DdlPolicy) -> Vec<String> {
     if policy.action(DdlKind::DropColumn) == DdlAction::Apply {
         return Vec::new();
     }
@@ -84,7 +84,7 @@ pub fn protected_columns(known: &SourceTable, table: &SourceTable, policy: &DdlP
 }
 
 /// Adjusts the two definitions of a source table to what a resynchronization may change in the table `current`.
-pub fn restrict_to_policy(
+pub(crate) fn restrict_to_policy(
     recorded: &mut TableDefinition,
     wanted: &mut TableDefinition,
     current: &TableDefinition,

@@ -48,7 +48,7 @@ pub struct RowSubset {
 pub const ORIGIN_FIX: &str = "give each table its own origin, as in add = { shard = { from = \"schema\", origin = true } }";
 
 /// The fix for source tables whose keys may collide in one target table.
-pub fn separate_origins() -> Action {
+pub(crate) fn separate_origins() -> Action {
     Action::edit_job(ORIGIN_FIX).note("Disjoint keys allow merge = true.")
 }
 
@@ -145,7 +145,7 @@ fn disjoint_range_column(one: &BTreeMap<String, Range>, other: &BTreeMap<String,
 
 /// Whether two tables that share a target table could write rows with the same key. Always false if `is_merged` is set. `key`
 /// holds the first table's key columns as lowercase target names, or is `None` if they are unknown.
-pub fn may_collide(is_merged: bool, rows: &RowSubset, key: Option<&[String]>, other: &RowSubset) -> bool {
+pub(crate) fn may_collide(is_merged: bool, rows: &RowSubset, key: Option<&[String]>, other: &RowSubset) -> bool {
     let is_of_key = |column: String| key.is_none_or(|key| key.contains(&column));
     let is_apart = rows.has_other_origin(other);
     !is_merged && !is_apart.unwrap_or_else(|| disjoint_column(rows, other).is_some_and(is_of_key))

@@ -211,7 +211,7 @@ pub fn choose_one(exact: &[TableName], selection: &Selection, name: &TableName) 
 }
 
 /// Returns the source tables that the job writes to `target`; empty if a pattern may select others, which only the source knows.
-pub fn source_names(exact: &[TableName], selection: &Selection, target: &TableName) -> Vec<TableName> {
+pub(crate) fn source_names(exact: &[TableName], selection: &Selection, target: &TableName) -> Vec<TableName> {
     let mut candidates = vec![target.clone()];
     for rule in selection.rules.iter().filter(|rule| !rule.to.is_empty()) {
         candidates.push(match (&rule.which.schema, &rule.which.table) {

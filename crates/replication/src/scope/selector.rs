@@ -28,7 +28,7 @@ impl TableSelector {
     }
 
     /// Whether a table with this name would be an archive on the target.
-    pub fn keeps_deleted_rows(&self, name: &TableName) -> bool {
+    pub(crate) fn keeps_deleted_rows(&self, name: &TableName) -> bool {
         let rule = self.choice(name).and_then(|chosen| chosen.rule);
         self.selection.skip.contains(&RowKind::Delete) || rule.is_some_and(|rule| rule.transforms.on_delete != OnDelete::Apply)
     }

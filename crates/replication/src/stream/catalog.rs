@@ -205,7 +205,7 @@ impl Catalog {
         push_bounded(&mut self.vanished, table.clone());
     }
 
-    pub fn add_skipped(&mut self, table: &TableName) {
+    pub(crate) fn add_skipped(&mut self, table: &TableName) {
         self.forget(table);
         push_bounded(&mut self.skipped, table.clone());
     }

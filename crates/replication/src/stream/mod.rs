@@ -19,7 +19,8 @@ pub(crate) mod scope_change;
 pub(crate) mod transaction_set;
 
 pub use binlog_position::{BinlogPosition, is_at_or_after};
-pub use catalog::{Catalog, CatalogChange, GhostTable, OnlineTool, RebuildPhase, TableRebuild};
+pub(crate) use catalog::GhostTable;
+pub use catalog::{Catalog, CatalogChange, RebuildPhase, TableRebuild};
 pub use fingerprint::Fingerprint;
 pub use gap::GapDetector;
 pub use item::{Chunk, CopyPlan, Item, TxnPart};

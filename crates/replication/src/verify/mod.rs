@@ -10,7 +10,7 @@ mod suspects;
 mod table_verdict;
 mod verdict;
 
-pub use continuous::{ChangedRows, ContinuousReport, ContinuousSpec, ContinuousState, KnownResults, PassProgress, PassResult};
+pub use continuous::{ContinuousReport, ContinuousSpec, ContinuousState, KnownResults, PassProgress, PassResult};
 pub use digested_table::{DigestOptions, DigestedTable};
 pub use recent_changes::{RecentChanges, source_keys};
 pub use report::{

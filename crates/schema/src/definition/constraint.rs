@@ -91,7 +91,7 @@ impl ForeignKey {
     }
 
     /// Returns the text from `FOREIGN KEY` on. The parent is qualified unless it is in `schema`.
-    pub fn body_sql(&self, schema: &str) -> String {
+    pub(crate) fn body_sql(&self, schema: &str) -> String {
         let parent = if self.parent.schema == schema {
             quoted(&self.parent.table)
         } else {

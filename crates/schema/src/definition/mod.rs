@@ -43,7 +43,7 @@ pub use constraint::{CheckConstraint, ForeignKey, Period, ReferenceAction};
 pub use cursor::{Cursor, unescaped};
 pub use data_type::{DataType, Sign};
 pub use expression::{Expression, Term};
-pub use index::{Index, IndexKind, IndexOrigin, KeyPart, KeyValue, PRIMARY};
+pub use index::{Index, IndexKind, IndexOrigin, PRIMARY};
 pub use intent::ChangeIntent;
 pub use options::Options;
 pub use partition::Partitioning;
@@ -52,7 +52,7 @@ pub use safety::{Circumstances, doubtful_columns, is_doubtful_check, row_risk, u
 pub use server::{Family, ServerVersion};
 pub use session::{DdlSession, sql_mode};
 pub use table::{StatementContext, TableDefinition};
-pub use translate::{Translation, for_target};
+pub use translate::for_target;
 
 /// Describes what was not understood. The text may quote a token of the statement.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

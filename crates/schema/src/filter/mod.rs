@@ -13,7 +13,7 @@ mod type_check;
 mod value_type;
 mod word;
 
-pub use expr::{Arithmetic, Comparison, Exact, Expr};
+pub use expr::{Comparison, Exact, Expr};
 pub use input::set_text;
 pub use row_filter::{FILTER_BYTES_MAX, RowFilter};
 pub use temporal::{date_time_fields, parse_date_time, parse_time, time_fields, time_micros};

@@ -8,5 +8,4 @@ pub mod stored_text;
 pub mod text;
 pub mod tree;
 
-pub use json_path::JsonPath;
 pub use scalar_order::PARTS_MARK;

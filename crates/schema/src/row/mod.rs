@@ -18,5 +18,5 @@ pub use change::{Change, Key, memory_bytes};
 pub use error::ValueError;
 pub use layout::{Row, RowError, RowLayout, is_set};
 pub use minimal_image::MinimalImages;
-pub use temporal::{DateTimeValue, TimeValue};
+pub use temporal::DateTimeValue;
 pub use value::{Value, little_endian, signed_little_endian};

@@ -15,7 +15,7 @@ pub mod target_table;
 pub(crate) mod transform;
 
 pub use classification::{DeletedRows, OwnedRows, TableAttributes};
-pub use contract::{Contract, RowHistory, RowProvenance, TableKind, TargetRole};
+pub use contract::{RowHistory, RowProvenance, TableKind, TargetRole};
 pub use mapping::{MappedColumn, RowKind, TableMap, TargetColumn};
 pub use read_table::ReadTable;
 pub use recomputation::{add_inputs, is_computable};
@@ -23,7 +23,4 @@ pub use schema::{Cascade, Column, ColumnKind, RowKey, SchemaId, Storage, TableSc
 pub use source_table::SourceTable;
 pub use state::{ResyncCommand, TableState};
 pub use target_table::{OwnedPart, TargetTable};
-pub use transform::{
-    ADDED_TEXT_CHARS, AddedColumn, AddedFrom, AddedValue, ColumnRole, Constant, Mask, OnDelete, Transforms, combined_masks,
-    timestamp_bytes,
-};
+pub use transform::{ADDED_TEXT_CHARS, ColumnRole, Constant, Mask, OnDelete, Transforms, combined_masks, timestamp_bytes};

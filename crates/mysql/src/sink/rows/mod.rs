@@ -20,4 +20,4 @@ mod written_tables;
 
 pub use apply_session::ApplySession;
 pub use row_events::RowEvents;
-pub use statement::{CheckedStatement, STATEMENT_ROWS_MAX, StatementLimits, TableSql};
+pub use statement::{STATEMENT_ROWS_MAX, StatementLimits, TableSql};

@@ -44,7 +44,6 @@ pub(crate) mod table_map;
 mod unlogged_columns;
 pub(crate) mod xid;
 
-pub use delivery::Urgency;
 pub use dump_connection::{ReaderOptions, replica_uuid, server_id};
 pub use offline::OfflineReader;
 pub use reader::BinlogReader;

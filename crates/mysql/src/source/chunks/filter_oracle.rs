@@ -25,7 +25,7 @@ const ROWS_MAX: usize = 200;
 const ANSWERS_MAX: usize = 20_000;
 
 /// The values of a filter's columns in one row, as canonical bytes.
-pub type Constants = Vec<Option<Vec<u8>>>;
+pub(crate) type Constants = Vec<Option<Vec<u8>>>;
 
 #[derive(Debug)]
 pub struct FilterQuery<'a> {

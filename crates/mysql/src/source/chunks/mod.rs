@@ -11,5 +11,5 @@ pub(crate) mod lock_privilege;
 pub(crate) mod scan;
 
 pub use chunk_reader::{ChunkReader, KeyRange, ReadOutcome, Selected};
-pub use filter_oracle::{Constants, FilterOracle, FilterQuery};
+pub use filter_oracle::{FilterOracle, FilterQuery};
 pub use scan::ScanRequest;

@@ -142,7 +142,7 @@ impl JobSpec {
     }
 
     /// Returns the addresses on other machines that a task may reach without TLS.
-    pub fn plain_text_servers(&self, task: Task) -> Vec<String> {
+    pub(crate) fn plain_text_servers(&self, task: Task) -> Vec<String> {
         if task == Task::Sink && matches!(&self.sink.kind, SinkSpec::Kafka(sink) if sink.is_stdout) {
             return Vec::new();
         }
