@@ -4,6 +4,7 @@ use mysql_async::prelude::Queryable;
 
 use super::cell::is_settled;
 use super::statements::alter_online;
+use crate::advice::printed_fix::PrintedFix;
 use crate::support::cluster::TestCluster;
 use crate::support::parallel::in_parallel;
 use crate::support::servers::servers;
@@ -339,6 +340,79 @@ fn p15_first_foreign_row_survives_a_statement_that_it_has_queued_behind() {
     cluster.on_target(&["INSERT INTO {}.t VALUES (900, 'z', 1)"]);
     drop(reader);
     assert_rows(&cluster, "2b,900z");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_statement_that_has_waited_for_its_lock_is_not_approved_by_that() {
+    let rule = "where = \"id < 100\"\n[filter]\nskip = [\"dml.update\"]";
+    let cluster = cluster_with("unapproved", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], rule);
+    cluster.start_job();
+    let reader = cluster.read_on_target("t");
+    cluster.on_source(&["UPDATE {}.t SET v = 'b'", "ALTER TABLE {}.t CHANGE n m INT"]);
+    await_statement(&cluster, "ALTER TABLE");
+    cluster.on_target(&["INSERT INTO {}.t VALUES (900, 'z', 1)"]);
+    drop(reader);
+    assert_stops(&cluster, "PEER1318");
+    cluster.await_rows(servers().target, "1a,900z");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_archive_asks_before_it_rounds_or_recomputes_a_value() {
+    let setup = [
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, v CHAR(1), d DECIMAL(8, 3), n INT)",
+        "INSERT INTO {}.t VALUES (1, 'a', 1.234, 7), (2, 'b', 1.234, 77)",
+    ];
+    let cluster = cluster_with("rounded", &setup, "on_delete = \"skip\"");
+    cluster.start_job();
+    cluster.on_source(&["DELETE FROM {}.t WHERE id = 2", "ALTER TABLE {}.t MODIFY d DECIMAL(6, 1)"]);
+    assert_stops(&cluster, "PEER1315");
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t WHERE d = 1.234"), 2);
+    PrintedFix::await_for(&cluster, "PEER1315").recover(&cluster);
+
+    cluster.on_source(&["ALTER TABLE {}.t MODIFY n INT AS (id * 2) STORED"]);
+    assert_stops(&cluster, "PEER1315");
+    PrintedFix::await_for(&cluster, "PEER1315").recover(&cluster);
+    assert_rows(&cluster, "1a,2b");
+    assert_eq!(cluster.target_number("SELECT n_old + n FROM {}.t WHERE id = 2"), 81);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_column_of_a_skipped_statement_is_replicated_if_the_target_has_it_too() {
+    let mut cluster = cluster_with("bothsides", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], "");
+    cluster.job.sink = "on_ddl = { alter-table = \"skip\" }\n".into();
+    cluster.start_job();
+    let values = || {
+        let sql = "SELECT GROUP_CONCAT(CONCAT_WS('/', early, late, own) ORDER BY id) FROM {}.t";
+        cluster.text(&servers().target, sql)
+    };
+    cluster.on_target(&["ALTER TABLE {}.t ADD early INT, ADD own INT", "UPDATE {}.t SET own = 7"]);
+    cluster.on_source(&[
+        "ALTER TABLE {}.t ADD early INT, ADD late INT, ADD own INT",
+        "INSERT INTO {}.t VALUES (2, 'b', 2, 3, 4, 5)",
+    ]);
+    assert_rows(&cluster, "1a,2b");
+    cluster.on_target(&["ALTER TABLE {}.t ADD late INT"]);
+    assert_eq!(values(), "7,3");
+
+    cluster.cli(&["resync", &cluster.job.name, "--table", &cluster.expand("{}.t"), "--yes"]);
+    until("the column has its values", || (values() == "7,3/4").then_some(()));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn statement_on_a_table_that_a_view_has_replaced_names_the_view() {
+    let cluster = cluster_with("byview", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], "");
+    cluster.start_job();
+    cluster.on_target(&["RENAME TABLE {}.t TO {}.kept", "CREATE VIEW {}.t AS SELECT * FROM {}.kept"]);
+    cluster.on_source(&["ALTER TABLE {}.t ADD w INT"]);
+    PrintedFix::await_for(&cluster, "PEER1315")
+        .follow("drop the view", || {
+            cluster.on_target(&["DROP VIEW {}.t", "RENAME TABLE {}.kept TO {}.t"])
+        })
+        .run(&cluster);
 }
 
 /// Waits until the target has been running a statement on `t` that begins with `prefix` for a second.

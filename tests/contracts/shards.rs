@@ -230,9 +230,11 @@ fn p1_merged_child_keeps_its_foreign_key_when_its_parent_is_set_aside() {
     ];
     let cluster = cluster_with("asideparent", &setup, &format!("table = \"t\"\n{children}"));
     cluster.start_job();
+    cluster.on_target(&["RENAME TABLE {}.t TO {}.backup"]);
+    cluster.on_source(&["ALTER TABLE {}.child ADD n INT"]);
+    cluster.await_caught_up(&["child"]);
     cluster.job_command("pause");
     cluster.await_state("paused");
-    cluster.on_target(&["RENAME TABLE {}.t TO {}.backup"]);
     cluster.cli(&["resync", &cluster.job.name, "--yes"]);
     cluster.job_command("resume");
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);

@@ -129,7 +129,7 @@ pub(crate) async fn adopt_working_tables(
 /// Lets the stream apply all later changes to the tables that were looked up, unless the backlog may change their definitions. The copy
 /// of a table that is not in `known` includes those changes, except for an archive, and for what `on_ddl` would skip.
 async fn close_gaps(session: &mut Session, ddl: &mut Ddl, spec: &JobSpec, known: &[SourceTable]) -> Result<(), Error> {
-    let has_policy = spec.sink.as_mysql().is_some_and(|sink| !sink.on_ddl.applies_all());
+    let has_policy = spec.sink.as_mysql().is_some_and(|sink| sink.on_ddl.protects_data());
     let replacements: Vec<_> = ddl
         .steps
         .iter_mut()

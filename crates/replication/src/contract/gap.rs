@@ -5,9 +5,6 @@
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{DeletedRows, OwnedRows, SourceTable, TableAttributes};
 
-use crate::diagnostic::{Diagnostic, ErrorCode};
-use crate::scope::base_tables;
-
 /// Whether a resynchronization leaves the table with the same rows as the changes that it replaces.
 pub(crate) fn holds_only_current_rows(table: &SourceTable) -> bool {
     TableAttributes::of(table).surplus_rows() == DeletedRows::Removed
@@ -34,30 +31,4 @@ pub(crate) fn affected_by_gap<'a>(tables: &'a [SourceTable], name: &TableName) -
         visited += 1;
     }
     affected
-}
-
-/// Returns a warning for each foreign key that an online schema change has left on its old table, if cascades pass through that table.
-/// The target cannot repeat those. The child is resynchronized when its key changes.
-pub fn detached_keys(tables: &[SourceTable]) -> Vec<Diagnostic> {
-    let find = |name: &TableName| tables.iter().find(|table| table.name == *name);
-    let mut warnings = Vec::new();
-    for child in tables {
-        for cascade in child.cascades.iter().filter(|cascade| cascade.is_unlogged) {
-            let base = base_tables(&cascade.parent).iter().find_map(find);
-            let Some(base) = base.filter(|base| base.has_unlogged_cascades() && find(&cascade.parent).is_none()) else {
-                continue;
-            };
-            let sentence = format!(
-                "{} misses the cascades that pass through {}, to which its foreign key `{}` refers",
-                child.name, cascade.parent, cascade.constraint
-            );
-            let fix = format!(
-                "unless the online schema change is still running, point that key at {} on the source",
-                base.name
-            );
-            let warning = Diagnostic::stating(ErrorCode::SourceTable, format!("table {}", child.name), sentence, fix);
-            warnings.push(warning.with_table(&child.name));
-        }
-    }
-    warnings
 }

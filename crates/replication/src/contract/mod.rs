@@ -8,8 +8,8 @@ mod row_set;
 mod rows;
 
 pub(crate) use foreign_parts::ForeignParts;
+pub use gap::enters_by_resync;
 pub(crate) use gap::{affected_by_gap, holds_only_current_rows};
-pub use gap::{detached_keys, enters_by_resync};
 pub use row_set::{Filler, RowSet};
 pub use rows::{
     SurplusRows, changed_filter, is_bounded_by_condition, owns_rows_by_key, protects_outside_rows, repeats_cascades,

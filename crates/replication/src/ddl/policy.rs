@@ -57,6 +57,18 @@ impl DdlPolicy {
         DdlKind::VARIANTS.iter().all(|kind| self.action(*kind) == DdlAction::Apply)
     }
 
+    /// Whether a change that can remove rows or columns is skipped or paused.
+    pub fn protects_data(&self) -> bool {
+        let kinds = [DdlKind::Truncate, DdlKind::DropColumn, DdlKind::AlterTable];
+        self.protects_tables() || kinds.iter().any(|kind| self.action(*kind) != DdlAction::Apply)
+    }
+
+    /// Whether a change that removes a table is skipped or paused.
+    pub(crate) fn protects_tables(&self) -> bool {
+        let kinds = [DdlKind::DropTable, DdlKind::DropDatabase];
+        kinds.iter().any(|kind| self.action(*kind) != DdlAction::Apply)
+    }
+
     pub fn keeps_dropped_tables(&self) -> bool {
         [DdlKind::DropTable, DdlKind::DropDatabase]
             .iter()

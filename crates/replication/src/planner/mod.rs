@@ -29,6 +29,7 @@ mod rules;
 mod rules_tests;
 mod safeguards;
 mod schema_change;
+mod skipped_columns;
 mod step;
 mod stops;
 mod surveys;

@@ -7,7 +7,7 @@ use peer_schema::definition::{
     ChangeIntent, CheckConstraint, ColumnDefault, ColumnDefinition, ForeignKey, Index, IndexKind, TableChange, TableDefinition,
 };
 use peer_schema::sql::name::{has_name, is_helper_table, is_same_name};
-use peer_schema::table::compatibility::{can_store, column_difference, keep_wider_columns, rounds_floats};
+use peer_schema::table::compatibility::{can_store, column_difference, keep_wider_columns, rounds_floats, stores_or_rejects};
 use peer_schema::table::{Column, TableAttributes};
 
 use crate::planner::rules::{Occupancy, Reaction, TableEvent, Tenancy};
@@ -328,7 +328,10 @@ impl<'a> Reconciliation<'a> {
             && own.generated.as_ref().is_some_and(|generated| generated.is_stored)
             && others.iter().chain([&wanted]).all(|column| column.generated.is_none());
         let is_recomputed = !becomes_plain && column_likeness(own, &with_expression) == Likeness::Different;
-        if (is_converted || is_recomputed) && !(is_redefined && self.applies(TableEvent::ConvertColumn)) {
+        let may_convert = is_redefined
+            && self.applies(TableEvent::ConvertColumn)
+            && !(self.tenancy.has_history() && loses_values(own, &column));
+        if (is_converted || is_recomputed) && !may_convert {
             let shard = self
                 .shards
                 .iter()
@@ -436,7 +439,11 @@ impl<'a> Reconciliation<'a> {
             is_helper_table(&key.parent.table) && self.wanted.foreign_keys.iter().any(|new| new.columns == key.columns)
         };
         let is_owned = |key: &ForeignKey| has_key(recorded, key) || has_key_name(recorded, key) || is_leftover(key);
-        let is_outdated = |own: &mut ForeignKey| !has_key(self.wanted, own) && is_owned(own);
+        let is_unaffected = |own: &ForeignKey| {
+            let mut keys = self.wanted.foreign_keys.iter();
+            self.intent.is_some() && keys.any(|new| new.name == own.name && has_key(recorded, new))
+        };
+        let is_outdated = |own: &mut ForeignKey| !has_key(self.wanted, own) && is_owned(own) && !is_unaffected(own);
         let outdated: Vec<ForeignKey> = table.foreign_keys.extract_if(.., is_outdated).collect();
         for new in &self.wanted.foreign_keys {
             // A key follows its parent if an operator sets that aside, so the table has not lost it.
@@ -505,6 +512,14 @@ fn drop_column(table: &mut TableDefinition, name: &str) {
             .retain(|part| part.column().is_none_or(|own| !is_same_name(own, name)));
     }
     table.indexes.retain(|index| !index.parts.is_empty());
+}
+
+/// Whether converting a column may round or replace its values, without an error even in strict mode.
+fn loses_values(own: &ColumnDefinition, new: &ColumnDefinition) -> bool {
+    let (before, after) = (Column::from(own), Column::from(new));
+    let stays_text = before.charset.is_some() && after.charset.is_some();
+    let is_exact = stays_text || stores_or_rejects(&after.kind, &before.kind) && !rounds_floats(new, own);
+    own.generated.is_none() && (new.generated.is_some() || !is_exact)
 }
 
 /// Whether the type of `wide` can store every value of the type of `narrow`.

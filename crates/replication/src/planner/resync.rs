@@ -3,10 +3,10 @@
 //!
 //! The steps run before the commit that marks the table for resynchronization, and are safe to repeat.
 
-use peer_schema::definition::{DdlSession, TableDefinition};
+use peer_schema::definition::{DdlSession, ForeignKey, TableDefinition};
 use peer_schema::filter::RowFilter;
 use peer_schema::quote;
-use peer_schema::sql::name::has_name;
+use peer_schema::sql::name::{TableName, has_name};
 use peer_schema::table::compatibility::key_difference;
 use peer_schema::table::{Column, RowProvenance, SourceTable, TargetRole, TargetTable};
 
@@ -111,6 +111,7 @@ pub(super) fn prepare(
         return Ok(stage(draft, known, table));
     }
     let lacks_indexes = defer_unique_keys(&mut expected.after, &current);
+    redefine_foreign_keys(draft, &name, &mut expected)?;
     let fix = Action::manual("remove these differences with ALTER TABLE on the target").then(Remedy::ResyncKeepingPosition);
     let alteration = alteration(&on_target, expected, safeguards::resync_mode(table, tenancy));
     if alteration.statement().is_some() {
@@ -128,6 +129,21 @@ pub(super) fn prepare(
         lacks_indexes,
         is_new: false,
     })
+}
+
+/// Changes the foreign keys that keep their names and columns, because one statement cannot drop and add a key of the same name.
+fn redefine_foreign_keys(draft: &mut Draft<'_>, table: &TableName, expected: &mut ExpectedTable) -> Planned<()> {
+    for old in &mut expected.before.foreign_keys {
+        let is_successor = |new: &&ForeignKey| new.name == old.name && new.columns == old.columns && !new.is_equivalent(old);
+        if let Some(new) = expected.after.foreign_keys.iter().find(is_successor) {
+            draft.push(Step::RestoreForeignKey {
+                table: table.clone(),
+                key: Box::new(new.clone()),
+            })?;
+            old.clone_from(new);
+        }
+    }
+    Ok(())
 }
 
 /// Keeps the target from reusing a value that the source has used up. `current` is the real definition.

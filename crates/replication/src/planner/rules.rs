@@ -92,7 +92,7 @@ impl Tenancy {
     }
 
     /// Whether the table keeps rows that the source has deleted, and so cannot restore.
-    fn has_history(self) -> bool {
+    pub(super) fn has_history(self) -> bool {
         self.attributes.deleted_rows != DeletedRows::Removed
     }
 

@@ -160,17 +160,18 @@ pub(super) fn column_conflict(
     let name = table.target_name();
     let [found, wanted] =
         [&conflict.current, &conflict.wanted].map(|column| column.sql(&current.collation, current.server.family));
+    let is_overwritten = conflict.current.generated.is_none() && conflict.wanted.generated.is_some();
     let fix = if conflict.shard.is_some() {
         // A conversion in place would change the values of shards that still have the old type, or that never get the new one.
         match set_aside(draft, table, others) {
             Ok(fix) => fix,
             Err(question) => return question,
         }
-    } else if table.contract().history().retired_columns.contains(&conflict.current.name) {
+    } else if is_overwritten || table.contract().history().retired_columns.contains(&conflict.current.name) {
         rename_aside(name, current, &conflict.current)
     } else {
         Action::sql(format!("ALTER TABLE {} MODIFY {wanted}", quote::table(name)))
-            .note("This converts the values of all rows. First correct those that do not fit.")
+            .note("This converts the values of all rows, and may round them. First save or correct those that do not fit.")
     };
     let holder = conflict.shard.as_deref().unwrap_or("rows that the source cannot restore");
     let found = format!(

@@ -21,6 +21,7 @@ use crate::planner::draft::{Draft, PlannerEvent};
 use crate::planner::plan::{Halt, Planned, TargetSettings, gather};
 use crate::planner::resync::{self, CopyStart};
 use crate::planner::safeguards::at_risk_in_gap;
+use crate::planner::skipped_columns;
 use crate::planner::step::Step;
 use crate::planner::stops::{missed_drop_diagnostic, require_features};
 use crate::planner::writers::{self, TargetIndex, Writer};
@@ -249,6 +250,11 @@ impl TableSetChange {
         if let Some(known) = self.known(&table.name).filter(|known| known.has_same_destination(&table))
             && draft.exists(table.target_name())?
         {
+            if let Some(change) = &self.update
+                && table.map.as_ref().is_some_and(|map| !map.left_out.is_empty())
+            {
+                table = skipped_columns::adopt(draft, table, &change.scope.selector(), |_| true)?;
+            }
             let start = self.resynchronize(draft, known, &mut table, &others)?;
             return Ok((table, start));
         }

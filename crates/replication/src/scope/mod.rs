@@ -26,7 +26,7 @@ pub use job_scope::{ALL_TABLES, JobScope, LOST_PROGRESS, NEW_POSITION, RestartPe
 pub use limits::TableLimits;
 pub use masking::MaskKeys;
 pub use mistaken_excludes::{MistakenExclude, mistaken_excludes};
-pub use online_tool::{base_tables, is_tool_trigger, is_working_table};
+pub use online_tool::{base_tables, detached_keys, is_tool_trigger, is_working_table};
 pub use pattern::{NamePattern, Renaming, TablePattern, exact_name};
 pub use projection::{Projection, ProjectionError};
 pub use protected_schemas::{META_SCHEMA_DEFAULT, ProtectedSchemas, shadow_schema};

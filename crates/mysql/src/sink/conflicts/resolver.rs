@@ -738,11 +738,11 @@ impl<'a> ConflictResolver<'a> {
         };
         // Report the conflict instead of a later error, which the conflict may have caused. Errors after which the
         // transaction is retried are the exceptions.
-        if let Err(halt) = outcome
-            && halt
-                .error()
-                .is_none_or(|error| error.is_connection_gone() || error.is_lock_conflict())
-        {
+        let is_retried = |halt: &WriteHalt| match halt {
+            WriteHalt::Failed(error) => error.is_connection_gone() || error.is_lock_conflict(),
+            WriteHalt::StartOver(reason) => !matches!(reason, StartOver::ChangesInTransit(_)),
+        };
+        if let Some(halt) = outcome.err().filter(is_retried) {
             return Err(halt);
         }
         // An altered column may be the cause of the conflict.

@@ -58,9 +58,8 @@ impl PlanRunner {
             for step in steps {
                 debug!(step = %Redactable::sensitive(step.to_string()), "changing the target");
                 // After a lock wait timeout, the job then plans again, as it does after a crash.
-                self.executor
-                    .session()
-                    .set_repeats_lock_waits(!self.facts.may_expire_for(&step));
+                let may_expire = self.facts.may_expire_for(&step);
+                self.executor.session().set_repeats_lock_waits(!may_expire);
                 let executed = Box::pin(self.executor.execute(&step, committer, &mut self.facts)).await;
                 self.executor.session().set_repeats_lock_waits(true);
                 let Err(error) = executed else {
@@ -72,6 +71,10 @@ impl PlanRunner {
                     // Another job that starts at the same time may have created it.
                     (Step::CreateTable { table, .. }, None) if error.server_code() == Some(TABLE_EXISTS) => {
                         self.facts.forget(&table.name)
+                    }
+                    // A statement that has begun counts as approved, but the next plan may find new rows to ask about.
+                    _ if may_expire && step.is_journaled() && error.is_lock_conflict() => {
+                        return Err(record_refusal(committer, error).await);
                     }
                     _ => return Err(give_up(committer, &step, error).await),
                 }
@@ -142,6 +145,10 @@ async fn give_up(committer: &mut Committer, step: &Step, error: Error) -> Error 
     if !step.is_journaled() || error.server_code().is_none() || error.disposition() != Disposition::Fatal {
         return error;
     }
+    record_refusal(committer, error).await
+}
+
+async fn record_refusal(committer: &mut Committer, error: Error) -> Error {
     let owner = committer.owner();
     let refused = journal::refused_statement(owner.meta(), owner.job());
     let next = committer.committed().next();

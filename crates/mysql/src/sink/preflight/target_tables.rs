@@ -70,7 +70,7 @@ pub(super) async fn check(
         let is_copied = matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly) || !begun.is_empty();
         let must_be_empty = is_copied && !may_have_rows;
         let existing = must_be_empty.then_some(sink.existing_table);
-        let finding = check_table(session, table, readable.remove(name), existing)
+        let finding = check_table(session, table, readable.remove(name), existing, is_begun)
             .await?
             .with_table(name);
         findings.push(if is_begun { for_existing_table(finding) } else { finding });
@@ -99,11 +99,13 @@ async fn require_innodb(session: &mut Session, name: &TableName) -> Result<(), E
 
 /// Checks that an existing table is suitable for the job. `known` is the table's definition, if it was already read in bulk.
 /// `existing` says how the job handles rows that exist before the copy. It is `None` if the table does not have to be empty.
+/// `is_begun` means that the job already writes to the table.
 async fn check_table(
     session: &mut Session,
     table: &TableFacts,
     known: Option<SourceTable>,
     existing: Option<ExistingTable>,
+    is_begun: bool,
 ) -> Result<Diagnostic, Error> {
     let name = &table.target;
     let object = format!("table {name} on the target");
@@ -131,13 +133,20 @@ async fn check_table(
     let away = Action::rename_to_backup(name);
     let different = differences(table, &schemas[0], session.flavor());
     if !different.is_empty() {
+        let fix = if is_begun {
+            Action::nothing(
+                "The job adapts the table if this update or its backlog changes the columns. Otherwise, run `peer resync`.",
+            )
+        } else {
+            away.note("If the table has other writers, alter it to match the source's definition instead.")
+        };
         return Ok(check.fail(
             list(&different),
             format!(
                 "the same columns and key as {} (wider column types are allowed)",
                 table.source
             ),
-            away.note("If the table has other writers, alter it to match the source's definition instead."),
+            fix,
         ));
     }
     if existing.is_none() || !has_rows_where(session, name, "TRUE").await? {
@@ -196,13 +205,6 @@ fn for_existing_table(finding: Diagnostic) -> Diagnostic {
     }
     Diagnostic {
         severity: Severity::Warn,
-        expected: format!(
-            "{}, unless this update changes which columns are replicated, in which case the job adapts the table",
-            finding.expected
-        ),
-        fix: finding
-            .fix
-            .note("Do not do this if the update changes the table's columns or masks."),
         ..finding
     }
 }

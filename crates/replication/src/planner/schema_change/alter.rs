@@ -13,12 +13,12 @@ use crate::planner::draft::Draft;
 use crate::planner::plan::Planned;
 use crate::planner::row_identity::key_event;
 use crate::planner::rules::{Reaction, TableEvent, Tenancy};
-use crate::planner::safeguards;
 use crate::planner::schema_change::mapping;
 use crate::planner::schema_change::row_risks::{discarded_by_resync, omitted_rows, react, unsafe_change};
 use crate::planner::schema_change::statement::{DdlMode, PlannedStatement};
 use crate::planner::schema_change::target_change::{ColumnDoubts, TargetChange};
 use crate::planner::writers::{self, Writer};
+use crate::planner::{safeguards, skipped_columns};
 use crate::resync::definition::has_same_order;
 use crate::stream::{CopyRow, DdlStep, ExistingRowsAction, key_differs};
 
@@ -83,7 +83,13 @@ pub(super) fn assess(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, st
     }
     if statement.is_skipped() {
         let table = mapping::skipped(statement, before, &after)?;
-        // The values of a new column do not matter, because it is not replicated.
+        let has_known_values = |name: &str| {
+            let column = after.definition.column(name);
+            before.definition.column(name).is_none()
+                && column.is_some_and(|column| !column.has_volatile_default() && !column.is_auto_increment)
+        };
+        let table = skipped_columns::adopt(draft, table, &statement.request.wanted, has_known_values)?;
+        // The values of the other new columns do not matter, because they are not replicated.
         return match unsafe_change(statement, step, (before, &table), writers::recorded_tenancy(before, &[])) {
             Some(_) => Err(statement.not_skippable().into()),
             None => Ok(AlteredTable::unchanged(table)),

@@ -17,7 +17,7 @@ use crate::planner::schema_change::row_risks::{discarded_by_resync, react};
 use crate::planner::schema_change::statement::PlannedStatement;
 use crate::planner::schema_change::target_change::TargetChange;
 use crate::redactable;
-use crate::stream::{DdlKind, DdlStep};
+use crate::stream::{DdlKind, DdlStep, ExistingRowsAction};
 
 #[derive(Debug, Default)]
 pub(super) struct Review {
@@ -48,7 +48,7 @@ pub(super) fn review(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, ta
     if statement.applies() && !statement.is_renamed {
         objections.push(review_whole_tables(draft, statement, &mut review.confined_tables)?);
         objections.push(gap_objection(draft, statement, tables)?);
-        objections.push(departure_objection(statement));
+        objections.push(policy_gap_objection(statement));
     }
     objections.extend([resync_objection(statement), staging_objection(statement)]);
     for step in &statement.ddl.steps {
@@ -69,6 +69,9 @@ pub(super) fn review(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, ta
             }
             _ => {}
         }
+    }
+    if statement.applies() && !statement.is_renamed {
+        objections.push(departure_objection(statement, review.altered.as_ref()));
     }
     review.objection = objections.into_iter().flatten().next();
     Ok(review)
@@ -116,12 +119,8 @@ fn objection_to(statement: &PlannedStatement<'_>, reason: &str, losses: Vec<Opti
 
 fn gap_objection(draft: &Draft<'_>, statement: &PlannedStatement<'_>, tables: &[SourceTable]) -> Planned<Option<Diagnostic>> {
     let losses = gather(statement.ddl.gaps().map(|(name, successor)| {
-        let is_new = statement.outcome.table(name).is_none();
-        if is_new && statement.request.wanted.keeps_deleted_rows(name) {
+        if statement.outcome.table(name).is_none() && statement.request.wanted.keeps_deleted_rows(name) {
             return Ok(Some(format!("the rows that the source has since deleted from {name}")));
-        }
-        if is_new && !draft.settings.on_ddl.applies_all() {
-            return Ok(Some(format!("what `on_ddl` protects in {name}")));
         }
         at_risk_in_gap(draft, tables, name, successor)
     }))?;
@@ -132,8 +131,32 @@ fn gap_objection(draft: &Draft<'_>, statement: &PlannedStatement<'_>, tables: &[
     ))
 }
 
+/// Returns the objection to the copy of a new table that may already show a statement which `on_ddl` would not have applied.
+fn policy_gap_objection(statement: &PlannedStatement<'_>) -> Option<Diagnostic> {
+    let policy = &statement.settings.on_ddl;
+    let (name, _) = statement.ddl.gaps().find(|(name, successor)| {
+        let is_protected = if successor.is_some() {
+            policy.protects_data()
+        } else {
+            policy.protects_tables()
+        };
+        is_protected && statement.outcome.table(name).is_none()
+    })?;
+    Some(statement.not_replicable(
+        redactable!(
+            "`{}`, after which the job cannot follow {name} through the binary log, and must take it as it is now",
+            statement.ddl.excerpt()
+        ),
+        "a table that the source is known not to have changed since, because `on_ddl` would not apply to such a change",
+        Action::from(Remedy::Approve).note("The target then lacks what the source has removed from that table in the meantime."),
+    ))
+}
+
 /// Returns the objection to a rename that takes a table out of the job while only its staging table receives changes.
-fn departure_objection(statement: &PlannedStatement<'_>) -> Option<Diagnostic> {
+fn departure_objection(statement: &PlannedStatement<'_>, altered: Option<&AlteredTable>) -> Option<Diagnostic> {
+    let replaced = altered.filter(|altered| altered.copy == Some(ExistingRowsAction::Dropped));
+    let is_staged =
+        |table: &&SourceTable| table.state.is_staged || replaced.is_some_and(|altered| altered.table.name == table.name);
     let moves = statement.ddl.steps.iter().flat_map(|step| match step {
         DdlStep::Rename { moved, .. } => moved.as_slice(),
         _ => &[],
@@ -141,7 +164,7 @@ fn departure_objection(statement: &PlannedStatement<'_>) -> Option<Diagnostic> {
     let mut leaving = moves
         .filter(|(_, to)| to.is_none())
         .filter_map(|(from, _)| statement.outcome.table(from));
-    let name = leaving.find(|table| table.state.is_staged)?.target_name();
+    let name = leaving.find(is_staged)?.target_name();
     Some(statement.not_replicable(
         redactable!(
             "`{}`, which takes {name} out of the job before its new copy is complete",

@@ -1,0 +1,39 @@
+//! Decides when a column is replicated although `on_ddl` has skipped the statement that added it.
+
+use peer_schema::definition::compare::{Likeness, column_likeness};
+use peer_schema::table::SourceTable;
+
+use crate::planner::draft::Draft;
+use crate::planner::plan::Planned;
+use crate::planner::writers;
+use crate::scope::{TableSelector, with_map};
+
+/// Returns `table` with those of its left-out columns that an operator has added to the target, and that have no values of the
+/// target's own. `is_candidate` selects them by their names on the source.
+pub(super) fn adopt(
+    draft: &Draft<'_>,
+    mut table: SourceTable,
+    wanted: &TableSelector,
+    is_candidate: impl Fn(&str) -> bool,
+) -> Planned<SourceTable> {
+    let mut left_out = table.map.as_ref().map(|map| map.left_out.clone()).unwrap_or_default();
+    let candidates: Vec<String> = left_out.iter().filter(|name| is_candidate(name)).cloned().collect();
+    for name in candidates {
+        let current = draft.definition(table.target_name())?.unwrap_or_default();
+        let others: Vec<String> = left_out.iter().filter(|other| **other != name).cloned().collect();
+        let Ok(wider) = with_map(table.clone(), wanted, &others) else {
+            continue;
+        };
+        let [before, after] = [&table, &wider].map(|table| table.live_target_definition().translated(draft.settings.server));
+        let Some(added) = after.columns.iter().find(|column| before.column(&column.name).is_none()) else {
+            continue;
+        };
+        let own = current.column(&added.name);
+        if let Some(own) = own.filter(|own| own.generated.is_none() && column_likeness(own, added) != Likeness::Different)
+            && !writers::has_written_values(draft, &table, &current, own)?
+        {
+            (table, left_out) = (wider, others);
+        }
+    }
+    Ok(table)
+}
