@@ -148,3 +148,42 @@ fn unique_column_of_several_shards_is_not_given_another_collation() {
     assert!(Shards::new(column).alter(0, recollate).is_some());
     assert!(Shards::new(&format!("{column} UNIQUE")).alter(0, recollate).is_none());
 }
+
+#[test]
+fn archive_is_converted_only_if_its_values_stay_exact() {
+    for (before, after, is_exact) in [
+        ("INT", "VARCHAR(9)", true),
+        ("INT", "INT UNSIGNED", true),
+        ("DECIMAL(8, 1)", "DECIMAL(8, 3)", true),
+        ("VARCHAR(9) CHARSET utf8mb4", "VARCHAR(9) CHARSET latin1", true),
+        ("DECIMAL(8, 3)", "DECIMAL(8, 1)", false),
+        ("DECIMAL(8, 3)", "INT", false),
+        ("VARCHAR(9)", "INT", false),
+        ("DOUBLE", "FLOAT", false),
+        ("DATETIME(6)", "DATETIME", false),
+        ("DATETIME", "DATE", false),
+        ("INT", "INT AS (id * 2) STORED", false),
+    ] {
+        let current = table(&format!("a {before}"));
+        let (wanted, intent) = run(Some(&current), &format!("ALTER TABLE t MODIFY a {after}"));
+        let reconciliation = Reconciliation {
+            tenancy: Tenancy {
+                attributes: TableAttributes {
+                    deleted_rows: DeletedRows::Kept,
+                    owned_rows: OwnedRows::All,
+                    target: TargetRole::Replica,
+                },
+                occupancy: Occupancy::Exclusive,
+            },
+            current: &current,
+            recorded: Some(&current),
+            wanted: &wanted,
+            intent: Some(&intent),
+            shards: &[],
+            retired_columns: &[],
+            protected_columns: &[],
+            may_narrow: true,
+        };
+        assert_eq!(reconciliation.expected().is_ok(), is_exact, "{before} to {after}");
+    }
+}
