@@ -55,7 +55,10 @@ pub fn observe(source: Server, tenancy: Tenancy, event: TableEvent) -> Reaction 
 impl Cell {
     fn run(&mut self) -> Reaction {
         self.write_rules("");
-        if let Err(refusal) = self.cluster.try_cli(&["submit", &self.cluster.file()]) {
+        if let Err(refusal) = self
+            .cluster
+            .try_cli(&["submit", "--accept", "orphaned-rows", &self.cluster.file()])
+        {
             assert!(refusal.contains("PEER1362") && self.on_target("{}.t").is_none(), "{refusal}");
             return Reaction::Stop;
         }
@@ -141,8 +144,11 @@ impl Cell {
                 .on_target(&["ALTER TABLE {}.t ADD note INT", "UPDATE {}.t SET note = 200 + id"]);
         }
         if self.event == TableEvent::ExchangePartition {
-            self.cluster
-                .on_target(&["ALTER TABLE {}.other ADD note INT, ADD KEY own (v, id)"]);
+            // A server refuses to exchange a table that has an instantly added column.
+            self.cluster.on_target(&[
+                "ALTER TABLE {}.other ADD note INT, ADD KEY own (v, id), ALGORITHM = COPY",
+                "ALTER TABLE {}.t FORCE",
+            ]);
         }
     }
 

@@ -391,6 +391,7 @@ fn p1_column_of_a_skipped_statement_is_replicated_if_the_target_has_it_too() {
     cluster.on_target(&["ALTER TABLE {}.t ADD early INT, ADD own INT", "UPDATE {}.t SET own = 7"]);
     cluster.on_source(&[
         "ALTER TABLE {}.t ADD early INT, ADD late INT, ADD own INT",
+        "ALTER TABLE {}.t MODIFY own BIGINT",
         "INSERT INTO {}.t VALUES (2, 'b', 2, 3, 4, 5)",
     ]);
     assert_rows(&cluster, "1a,2b");

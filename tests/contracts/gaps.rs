@@ -276,3 +276,20 @@ fn p9_table_does_not_leave_the_job_unnoticed_while_it_is_staged() {
     assert_rows(&cluster, "3c");
     assert_eq!(cluster.target_number("SELECT SUM(id) FROM {}.outside"), 1);
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_exchange_that_the_target_refuses_becomes_a_resynchronization() {
+    let source = start_series(&servers().target.series(), "refused-exchange", &[]);
+    let cluster = TestCluster::builder("noexchange").source(source).one_peer().build();
+    cluster.on_source(&[
+        &format!("{TABLE} PARTITION BY HASH (id) PARTITIONS 2"),
+        "CREATE TABLE {}.other (id INT PRIMARY KEY, v CHAR(1), n INT)",
+        "INSERT INTO {}.t VALUES (1, 'a', 1), (2, 'b', 1); INSERT INTO {}.other VALUES (4, 'd', 1)",
+    ]);
+    cluster.start_job();
+    cluster.on_target(&["ALTER TABLE {}.t ADD own INT", "ALTER TABLE {}.other ADD own BIGINT"]);
+    cluster.on_source(&["ALTER TABLE {}.t EXCHANGE PARTITION p0 WITH TABLE {}.other"]);
+    assert_rows(&cluster, "1a,4d");
+    assert_eq!(cluster.target_number("SELECT SUM(id) FROM {}.other"), 2);
+}

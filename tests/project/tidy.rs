@@ -1,6 +1,6 @@
 //! Rules for the layout of the code that Cargo and the compiler cannot enforce.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -304,12 +304,12 @@ fn public_functions_are_named_outside_their_crate() {
     }
     paths.push(root.join("fuzz/main.rs"));
     let is_separator = |c: char| !c.is_alphanumeric() && c != '_';
-    let mut owners: BTreeMap<String, BTreeSet<PathBuf>> = BTreeMap::new();
+    let mut owners: HashMap<String, BTreeSet<String>> = HashMap::new();
     for path in paths {
         let owner: PathBuf = path.strip_prefix(root).unwrap().components().take(3).collect();
         let text = fs::read_to_string(&path).unwrap();
-        for word in text.split(is_separator).collect::<BTreeSet<_>>() {
-            owners.entry(word.to_owned()).or_default().insert(owner.clone());
+        for word in text.split(is_separator).collect::<HashSet<_>>() {
+            owners.entry(word.to_owned()).or_default().insert(owner.display().to_string());
         }
     }
     let breaches = violations_in(&sources(), |source, line| {

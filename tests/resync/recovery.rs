@@ -1,6 +1,7 @@
 //! `peer resync` lets a failed job continue, whatever has stopped it.
 
 use super::{counts, resync};
+use crate::advice::printed_fix::PrintedFix;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::servers;
 
@@ -115,6 +116,8 @@ fn archive_follows_the_schema_changes_that_it_has_missed() {
     assert!(preview.contains("the source has dropped column `old`"), "{preview}");
     cluster.job_command("resume");
     cluster.run_suggested_commands();
+    // The conversion would round the archived time.
+    PrintedFix::await_for(&cluster, "PEER1315").recover(&cluster);
     cluster.await_rows(servers().target, "1a,2b,3b");
     assert_eq!(cluster.target_number("SELECT SUM(old) FROM {}.t"), 7);
 }

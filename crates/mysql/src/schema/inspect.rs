@@ -98,11 +98,17 @@ pub(crate) async fn printed_definitions(session: &mut Session, names: &[&TableNa
 
 async fn read_printed_definition(session: &mut Session, name: &TableName) -> Result<TableDefinition, Error> {
     let sql = format!("SHOW CREATE TABLE {}", quote::table(name));
-    let mut rows = base_table::describe::<mysql_async::Row>(session, std::slice::from_ref(name), &sql).await?;
+    let view_error = || {
+        let fix = Action::manual("drop the view, and give its name back to the table");
+        Error::unsuitable(format!("table {name}"), "a view", "a table", fix)
+    };
+    let mut rows = match base_table::describe::<mysql_async::Row>(session, std::slice::from_ref(name), &sql).await {
+        Err(Error::Server { code: 1142, message, .. }) if message.reveal().starts_with("SHOW VIEW") => return Err(view_error()),
+        rows => rows?,
+    };
     let mut row = rows.pop().ok_or_else(|| missing(name))?;
     if row.columns_ref()[0].name_ref() == b"View" {
-        let fix = Action::manual("drop the view, and give its name back to the table");
-        return Err(Error::unsuitable(format!("table {name}"), "a view", "a table", fix));
+        return Err(view_error());
     }
     let text = escape_non_utf8(&take::<Vec<u8>>(&mut row, 1));
     let text = text.ok_or_else(|| session.unexpected(format!("a malformed definition of {name}"), "SQL in UTF-8"))?;

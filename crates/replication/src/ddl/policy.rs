@@ -53,7 +53,7 @@ impl DdlPolicy {
     }
 
     /// Whether no kind of change is skipped or paused.
-    pub fn applies_all(&self) -> bool {
+    pub(crate) fn applies_all(&self) -> bool {
         DdlKind::VARIANTS.iter().all(|kind| self.action(*kind) == DdlAction::Apply)
     }
 

@@ -58,7 +58,7 @@ pub struct RowProbe {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The server has rejected `Step::Alter`, with this error number if it has sent one.
+    /// The server has rejected `Step::Alter` or `Step::ExchangePartition`, with this error number if it has sent one.
     Statement(Option<u16>),
     /// `Step::Expect` has found another definition.
     Definition,

@@ -4,7 +4,8 @@
 
 use peer_schema::definition::compare::{Likeness, column_likeness, have_same_partitions, index_likeness, matching_check};
 use peer_schema::definition::{
-    ChangeIntent, CheckConstraint, ColumnDefault, ColumnDefinition, ForeignKey, Index, IndexKind, TableChange, TableDefinition,
+    ChangeIntent, CheckConstraint, ColumnDefault, ColumnDefinition, DataType, ForeignKey, Index, IndexKind, TableChange,
+    TableDefinition,
 };
 use peer_schema::sql::name::{has_name, is_helper_table, is_same_name};
 use peer_schema::table::compatibility::{can_store, column_difference, keep_wider_columns, rounds_floats, stores_or_rejects};
@@ -328,10 +329,10 @@ impl<'a> Reconciliation<'a> {
             && own.generated.as_ref().is_some_and(|generated| generated.is_stored)
             && others.iter().chain([&wanted]).all(|column| column.generated.is_none());
         let is_recomputed = !becomes_plain && column_likeness(own, &with_expression) == Likeness::Different;
-        let may_convert = is_redefined
-            && self.applies(TableEvent::ConvertColumn)
-            && !(self.tenancy.has_history() && loses_values(own, &column));
-        if (is_converted || is_recomputed) && !may_convert {
+        let may_convert = is_redefined && self.applies(TableEvent::ConvertColumn);
+        let has_irreplaceable_values = self.tenancy.has_history() || self.tenancy.occupancy == Occupancy::ForeignRows;
+        let is_lossy = has_irreplaceable_values && loses_values(own, &column);
+        if (is_converted || is_recomputed) && !may_convert || is_lossy {
             let shard = self
                 .shards
                 .iter()
@@ -516,9 +517,12 @@ fn drop_column(table: &mut TableDefinition, name: &str) {
 
 /// Whether converting a column may round or replace its values, without an error even in strict mode.
 fn loses_values(own: &ColumnDefinition, new: &ColumnDefinition) -> bool {
-    let (before, after) = (Column::from(own), Column::from(new));
-    let stays_text = before.charset.is_some() && after.charset.is_some();
-    let is_exact = stays_text || stores_or_rejects(&after.kind, &before.kind) && !rounds_floats(new, own);
+    let is_exact = match (&own.data_type, &new.data_type) {
+        // The server silently drops trailing spaces that do not fit, and counts characters, whereas a `ColumnKind` has bytes.
+        (DataType::VarChar(length), DataType::VarChar(new_length)) => new_length >= length,
+        (DataType::Enum(_) | DataType::Set(_), DataType::VarChar(_) | DataType::Text(_)) => true,
+        _ => stores_or_rejects(&Column::from(new).kind, &Column::from(own).kind) && !rounds_floats(new, own),
+    };
     own.generated.is_none() && (new.generated.is_some() || !is_exact)
 }
 

@@ -11,7 +11,7 @@ use crate::scope::{TableSelector, with_map};
 /// Returns `table` with those of its left-out columns that an operator has added to the target, and that have no values of the
 /// target's own. `is_candidate` selects them by their names on the source.
 pub(super) fn adopt(
-    draft: &Draft<'_>,
+    draft: &mut Draft<'_>,
     mut table: SourceTable,
     wanted: &TableSelector,
     is_candidate: impl Fn(&str) -> bool,
@@ -28,11 +28,13 @@ pub(super) fn adopt(
         let Some(added) = after.columns.iter().find(|column| before.column(&column.name).is_none()) else {
             continue;
         };
-        let own = current.column(&added.name);
-        if let Some(own) = own.filter(|own| own.generated.is_none() && column_likeness(own, added) != Likeness::Different)
-            && !writers::has_written_values(draft, &table, &current, own)?
-        {
+        let Some(own) = current.column(&added.name) else { continue };
+        let is_alike = own.generated.is_none() && column_likeness(own, added) != Likeness::Different;
+        if is_alike && !writers::has_written_values(draft, &table, &current, own)? {
             (table, left_out) = (wider, others);
+        } else {
+            let message = "a column is not replicated, because the target's has another definition or values of its own";
+            draft.warn(Some(table.target_name()), message, Some(format!("column `{name}`").into()));
         }
     }
     Ok(table)

@@ -135,6 +135,7 @@ fn refusal<'a>(step: &'a Step, error: &Error) -> Option<(&'a TableName, Refusal)
         Step::SwapRebuiltTable(alteration) => Some((&alteration.table, Refusal::RebuiltTable)),
         _ if error.is_missing_privilege() => None,
         Step::Alter(alteration) => Some((&alteration.table, Refusal::Statement(error.server_code()))),
+        Step::ExchangePartition { table, .. } => Some((table, Refusal::Statement(error.server_code()))),
         Step::Expect { table, .. } => Some((table, Refusal::Definition)),
         _ => None,
     }

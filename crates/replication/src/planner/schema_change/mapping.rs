@@ -42,6 +42,7 @@ pub(super) fn skipped(statement: &PlannedStatement<'_>, before: &SourceTable, af
             Some(old) if !is_same_name(&old.name, &column.name) => {
                 return Err(impossible(format!("column `{}` is renamed", old.name)));
             }
+            Some(old) if !before.is_replicated(&old.name) => {}
             Some(old) if (&old.kind, &old.charset, old.is_generated) != (&column.kind, &column.charset, column.is_generated) => {
                 return Err(impossible(format!(
                     "the data type, character set or generated attribute of column `{}` \

@@ -50,7 +50,7 @@ pub(super) fn review(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, ta
         objections.push(gap_objection(draft, statement, tables)?);
         objections.push(policy_gap_objection(statement));
     }
-    objections.extend([resync_objection(statement), staging_objection(statement)]);
+    objections.push(staging_objection(statement));
     for step in &statement.ddl.steps {
         match step {
             DdlStep::Execute { .. } | DdlStep::Swap { .. } => {
@@ -70,6 +70,7 @@ pub(super) fn review(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, ta
             _ => {}
         }
     }
+    objections.push(resync_objection(statement, review.exchange));
     if statement.applies() && !statement.is_renamed {
         objections.push(departure_objection(statement, review.altered.as_ref()));
     }
@@ -176,9 +177,12 @@ fn departure_objection(statement: &PlannedStatement<'_>, altered: Option<&Altere
 }
 
 /// Returns the objection to the resynchronizations that take the place of a statement; `None` if they discard nothing.
-fn resync_objection(statement: &PlannedStatement<'_>) -> Option<Diagnostic> {
-    let is_resynced =
-        |step: &&DdlStep| statement.applies() && matches!(step, DdlStep::Replace { by: Some(_), .. } | DdlStep::Recopy { .. });
+fn resync_objection(statement: &PlannedStatement<'_>, exchange: Exchange) -> Option<Diagnostic> {
+    let is_resynced = |step: &&DdlStep| match step {
+        DdlStep::Replace { by: Some(_), .. } | DdlStep::Recopy { .. } => statement.applies(),
+        DdlStep::Exchange { .. } => statement.applies() && exchange == Exchange::Impossible,
+        _ => false,
+    };
     let names = statement.ddl.steps.iter().filter(is_resynced).flat_map(DdlStep::tables);
     names.filter_map(|name| statement.outcome.table(name)).find_map(|table| {
         let reason = format!("table {} must be resynchronized", table.name);
@@ -253,6 +257,7 @@ fn can_exchange(draft: &Draft<'_>, statement: &PlannedStatement<'_>, names: [&Ta
         let has_all_columns = table.map.as_ref().is_none_or(|map| map.columns.is_empty());
         if !statement.outcome.is_complete(name)
             || !has_all_columns
+            || !draft.refusals(table.target_name()).is_empty()
             || react(draft, statement, table, TableEvent::ExchangePartition)? != Reaction::Apply
         {
             return Ok(false);
