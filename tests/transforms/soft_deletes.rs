@@ -5,6 +5,7 @@ use std::time::Duration;
 use itertools::Itertools;
 
 use super::{assert_equal, await_same, await_settled, await_target, cluster_with, target_rows, update_rules, verify};
+use crate::advice::printed_fix::PrintedFix;
 use crate::support::cluster::TestCluster;
 use crate::support::writer::Writer;
 
@@ -205,8 +206,11 @@ fn p14_p15_deleted_rows_keep_their_values_when_the_source_narrows_a_column() {
             "ALTER TABLE {}.t ADD x TEXT, ADD y VARCHAR(2000) CHARSET utf8mb4",
             "UPDATE {}.t SET x = 'x'",
             "ALTER TABLE {}.t MODIFY x VARCHAR(9) DEFAULT 'x', MODIFY y VARCHAR(9) CHARSET utf8mb4",
-            "ALTER TABLE {}.t ADD KEY (y), ADD KEY (short)",
         ]);
+        // Neither a default nor an index fits the wider type, and a shorter one would drop trailing spaces.
+        PrintedFix::await_for(&cluster, "PEER1315").recover(&cluster);
+        cluster.on_source(&["ALTER TABLE {}.t ADD KEY (y), ADD KEY (short)"]);
+        PrintedFix::await_for(&cluster, "PEER1315").recover(&cluster);
         if rule == SOFT {
             cluster.on_source(&["ALTER TABLE {}.t ADD CHECK (k < 200)"]);
         }
