@@ -413,7 +413,8 @@ fn statement_on_a_table_that_a_view_has_replaced_names_the_view() {
         .follow("drop the view", || {
             cluster.on_target(&["DROP VIEW {}.t", "RENAME TABLE {}.kept TO {}.t"])
         })
-        .run(&cluster);
+        .recover(&cluster);
+    cluster.await_caught_up(&["t"]);
 }
 
 /// Waits until the target has been running a statement on `t` that begins with `prefix` for a second.

@@ -37,8 +37,7 @@ pub fn write_rows(db: &mut Databases<'_>) {
 pub fn follow_sql_advice(scenario: &mut Scenario<'_>, job: Job, error: String) -> Outcome {
     let db = &mut scenario.db;
     let has_foreign_rows = db.topology.has_foreign_rows();
-    let is_archive = |table: &Table| db.topology.keeps_history(*table) || db.topology.marks_deletes(*table);
-    let has_archive = db.topology.tables().iter().any(is_archive);
+    let has_archive = db.topology.tables().iter().any(|table| db.topology.keeps_history(*table));
     let converts = error.contains("MODIFY `at`") && (has_foreign_rows || has_archive || scenario.has_lost_progress);
     let sets_aside = error.contains("RENAME TABLE") && error.contains("`names`") && has_foreign_rows;
     if !converts && !sets_aside {
