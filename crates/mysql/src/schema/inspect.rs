@@ -103,7 +103,10 @@ async fn read_printed_definition(session: &mut Session, name: &TableName) -> Res
         Error::unsuitable(format!("table {name}"), "a view", "a table", fix)
     };
     let mut rows = match base_table::describe::<mysql_async::Row>(session, std::slice::from_ref(name), &sql).await {
-        Err(Error::Server { code: 1142, message, .. }) if message.reveal().starts_with("SHOW VIEW") => return Err(view_error()),
+        // A view's definition needs a privilege that the account may lack.
+        Err(error) if error.is_missing_privilege() => {
+            return Err(if is_view(session, name).await? { view_error() } else { error });
+        }
         rows => rows?,
     };
     let mut row = rows.pop().ok_or_else(|| missing(name))?;
@@ -121,6 +124,14 @@ async fn read_printed_definition(session: &mut Session, name: &TableName) -> Res
             Action::edit_job("exclude the table from the job"),
         )
     })
+}
+
+async fn is_view(session: &mut Session, name: &TableName) -> Result<bool, Error> {
+    let sql = format!(
+        "SELECT 1 FROM information_schema.TABLES WHERE TABLE_TYPE = 'VIEW' AND {}",
+        quote::table_condition(name)
+    );
+    session.exists(sql).await
 }
 
 /// Whether the server ignores the case of table names.
