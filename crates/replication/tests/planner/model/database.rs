@@ -1,4 +1,4 @@
-//! A server whose tables have only integer columns. It fails with MySQL's error numbers.
+//! A server whose tables hold only integers. It fails with MySQL's error numbers.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -154,9 +154,12 @@ impl Table {
     }
 }
 
-/// Outside strict mode, a value that does not fit is adjusted.
+/// Outside strict mode, a value that does not fit is adjusted. A FLOAT rounds in any mode.
 fn fit(row: &mut Row, definition: &TableDefinition, is_strict: bool) -> Result<(), u16> {
     for column in &definition.columns {
+        if let (DataType::Float { is_double: false, .. }, Some(value)) = (&column.data_type, row.get_mut(&column.name)) {
+            *value = *value as f32 as i64;
+        }
         let DataType::Int { bytes, sign, .. } = column.data_type else {
             continue;
         };

@@ -18,6 +18,8 @@ pub enum Change {
     Widen,
     Narrow,
     Convert,
+    /// A conversion that changes large values without an error, even in strict mode.
+    Round,
     AddIndex,
     AddUniqueKey,
     DropIndex,
@@ -61,6 +63,7 @@ pub enum Action {
     LoseBacklog,
 }
 
+/// The changes in random sequences. `Round` is not among them, because a real server shows only six digits of a FLOAT.
 const CHANGES: [Change; 13] = [
     Change::AddColumn,
     Change::AddRequiredColumn,
@@ -80,9 +83,9 @@ const CHANGES: [Change; 13] = [
 impl Action {
     /// Returns the actions that cause an event of the decision table.
     pub fn events() -> Vec<Self> {
-        let in_place = iproduct!(CHANGES, [Method::InPlace]);
+        let in_place = iproduct!(CHANGES.into_iter().chain([Change::Round]), [Method::InPlace]);
         let by_swap = iproduct!(
-            [Change::DropColumn, Change::RenameColumn, Change::RewriteKey],
+            [Change::DropColumn, Change::RenameColumn, Change::Round, Change::RewriteKey],
             [Method::GhOst, Method::ManualSwap]
         );
         let alterations = in_place.chain(by_swap);

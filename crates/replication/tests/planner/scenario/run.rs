@@ -9,8 +9,8 @@ use super::oracle::{FOREIGN_COLUMN, Oracle};
 use super::setup::{Deletes, Ownership, Setup, Shard};
 use super::testbed::{Row, Snapshot, Statement, Stop, Testbed};
 
-/// Too large for a SMALLINT.
-const LARGE: i64 = 40_000;
+/// Too large for a SMALLINT, and for the precision of a FLOAT.
+const LARGE: i64 = 1 << 30;
 const FIXED_COLUMNS: [&str; 6] = ["id", "g", "h", "site", "deleted_at", FOREIGN_COLUMN];
 /// A sequence cannot cause more stops between two checks.
 const STOPS_MAX: usize = 40;
@@ -258,6 +258,7 @@ impl Sequence<'_> {
             Change::Widen => format!("MODIFY {column} BIGINT"),
             Change::Narrow => format!("MODIFY {column} SMALLINT NOT NULL"),
             Change::Convert => format!("MODIFY {column} INT UNSIGNED"),
+            Change::Round => format!("MODIFY {column} FLOAT"),
             Change::AddIndex => format!("ADD KEY k ({column})"),
             Change::AddUniqueKey => format!("ADD UNIQUE KEY u (id, {column})"),
             Change::DropIndex => "DROP KEY k".into(),
