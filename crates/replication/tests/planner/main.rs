@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+mod cases;
 mod model;
 mod scenario;
 #[path = "../../../../tests/support"]

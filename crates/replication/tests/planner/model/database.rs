@@ -167,6 +167,7 @@ fn fit(row: &mut Row, definition: &TableDefinition, is_strict: bool) -> Result<(
         match row.get(&column.name) {
             Some(value) if *value > max && is_strict => return Err(OUT_OF_RANGE),
             Some(value) if *value > max => row.insert(column.name.clone(), max),
+            None if column.is_auto_increment => row.insert(column.name.clone(), row["id"]),
             None if !column.is_nullable && is_strict => return Err(NO_DEFAULT),
             None if !column.is_nullable => row.insert(column.name.clone(), 0),
             _ => None,

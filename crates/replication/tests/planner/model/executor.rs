@@ -1,6 +1,7 @@
 //! The modelled target: it answers the planner's questions, and executes its steps.
 
 use std::collections::{BTreeMap, HashSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use peer_replication::ddl::takeover::{Attempt, JournalEntry};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode, Remedy};
@@ -117,6 +118,9 @@ impl Target {
                         .table_mut(&alteration.table)
                         .refusals
                         .push(Refusal::Statement(Some(*code))),
+                    (Step::ExchangePartition { table, .. }, Failure::Server(code)) => {
+                        facts.table_mut(table).refusals.push(Refusal::Statement(Some(*code)))
+                    }
                     (Step::Expect { table, .. }, _) => facts.table_mut(table).refusals.push(Refusal::Definition),
                     _ => return Err(self.give_up(&settings.job, &step, failure)),
                 }
@@ -124,7 +128,7 @@ impl Target {
                 break;
             }
             if refused.is_none() {
-                plan.outdate(facts);
+                facts.outdate(&plan.steps);
                 return Ok(plan.outcome);
             }
         }
@@ -184,8 +188,8 @@ impl Target {
                 facts.table_mut(name).row_count = Some(self.database.table(name).map_err(missing)?.rows.len() as u64)
             }
             Question::Checksum(name) => {
-                let rows = &self.database.table(name).map_err(missing)?.rows;
-                facts.table_mut(name).checksum = Some(rows.iter().flat_map(|row| row.values()).sum::<i64>().unsigned_abs());
+                let rows = self.database.table(name).map_err(missing)?.snapshot().rows;
+                facts.table_mut(name).checksum = Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(rows));
             }
         }
         Ok(())

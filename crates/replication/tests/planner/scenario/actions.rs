@@ -20,6 +20,7 @@ pub enum Change {
     Convert,
     /// A conversion that changes large values without an error, even in strict mode.
     Round,
+    RenameAndRound,
     AddIndex,
     AddUniqueKey,
     DropIndex,
@@ -63,7 +64,7 @@ pub enum Action {
     LoseBacklog,
 }
 
-/// The changes in random sequences. `Round` is not among them, because a real server shows only six digits of a FLOAT.
+/// The changes in random sequences. None of them rounds, because a real server shows only six digits of a FLOAT.
 const CHANGES: [Change; 13] = [
     Change::AddColumn,
     Change::AddRequiredColumn,
@@ -83,7 +84,10 @@ const CHANGES: [Change; 13] = [
 impl Action {
     /// Returns the actions that cause an event of the decision table.
     pub fn events() -> Vec<Self> {
-        let in_place = iproduct!(CHANGES.into_iter().chain([Change::Round]), [Method::InPlace]);
+        let in_place = iproduct!(
+            CHANGES.into_iter().chain([Change::Round, Change::RenameAndRound]),
+            [Method::InPlace]
+        );
         let by_swap = iproduct!(
             [Change::DropColumn, Change::RenameColumn, Change::Round, Change::RewriteKey],
             [Method::GhOst, Method::ManualSwap]

@@ -10,5 +10,5 @@ mod testbed;
 
 pub use actions::{Action, Change, Method, random_sequence, selected_seeds};
 pub use run::run;
-pub use setup::{Setup, Shard};
+pub use setup::{Deletes, Ownership, Setup, Shard};
 pub use testbed::{Row, Snapshot, Statement, Stop, Testbed, short_name};

@@ -259,6 +259,7 @@ impl Sequence<'_> {
             Change::Narrow => format!("MODIFY {column} SMALLINT NOT NULL"),
             Change::Convert => format!("MODIFY {column} INT UNSIGNED"),
             Change::Round => format!("MODIFY {column} FLOAT"),
+            Change::RenameAndRound => format!("CHANGE {column} {new_name} FLOAT"),
             Change::AddIndex => format!("ADD KEY k ({column})"),
             Change::AddUniqueKey => format!("ADD UNIQUE KEY u (id, {column})"),
             Change::DropIndex => "DROP KEY k".into(),
@@ -278,7 +279,7 @@ impl Sequence<'_> {
         }
         let successor = |name: &String| match change {
             Change::DropColumn if name == column => None,
-            Change::RenameColumn if name == column => Some(new_name.clone()),
+            Change::RenameColumn | Change::RenameAndRound if name == column => Some(new_name.clone()),
             _ => Some(name.clone()),
         };
         let columns = old
@@ -297,7 +298,7 @@ impl Sequence<'_> {
             ),
             Method::ManualSwap => self.swap(table, "", ["fresh", "stale"], &clause, columns),
         };
-        if is_altered && matches!(change, Change::DropColumn | Change::RenameColumn) {
+        if is_altered && successor(column).as_ref() != Some(column) {
             self.oracle.replace_column(column, successor(column).as_deref());
             self.former_columns.push(column.clone());
         }
