@@ -292,4 +292,9 @@ fn p1_exchange_that_the_target_refuses_becomes_a_resynchronization() {
     cluster.on_source(&["ALTER TABLE {}.t EXCHANGE PARTITION p0 WITH TABLE {}.other"]);
     assert_rows(&cluster, "1a,4d");
     assert_eq!(cluster.target_number("SELECT SUM(id) FROM {}.other"), 2);
+    let meta = cluster.schema.meta.clone();
+    assert_eq!(
+        cluster.target_number(&format!("SELECT COUNT(*) FROM {meta}.ddl_journal WHERE state = 'intent'")),
+        0
+    );
 }

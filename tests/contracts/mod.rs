@@ -2,6 +2,7 @@
 
 mod cascades;
 mod cell;
+mod columns;
 mod evidence;
 mod gaps;
 mod reference;

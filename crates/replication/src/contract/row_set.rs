@@ -31,6 +31,8 @@ pub enum RowSet {
 pub enum Filler {
     Null,
     Default,
+    /// The SQL for the value that a data type has in a required column without a default.
+    Implicit(String),
     /// The definition does not show it, but all of these rows have got the same.
     Common {
         table: TableName,
@@ -82,6 +84,7 @@ impl RowSet {
                 let value = match filler {
                     Filler::Null => "NULL".to_owned(),
                     Filler::Default => format!("DEFAULT({column})"),
+                    Filler::Implicit(sql) => sql.clone(),
                     Filler::Common { table, rows } => {
                         format!(
                             "(SELECT {column} FROM {} WHERE {} LIMIT 1)",

@@ -16,6 +16,11 @@ pub fn definition_hash(definition: &TableDefinition) -> String {
     hex256(stable_text(definition).as_bytes())[..60].to_owned()
 }
 
+/// Like `definition_hash`, but also covers the rows.
+pub(crate) fn contents_hash(definition: &TableDefinition, checksum: u64) -> String {
+    hex256(format!("{}\n{checksum}", stable_text(definition)).as_bytes())[..60].to_owned()
+}
+
 fn stable_text(definition: &TableDefinition) -> String {
     String::from(TableDefinition {
         counter: None,

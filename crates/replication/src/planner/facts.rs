@@ -58,7 +58,7 @@ pub struct RowProbe {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The server has rejected `Step::Alter` or `Step::ExchangePartition`, with this error number if it has sent one.
+    /// The server has rejected a step that alters the table, with this error number if it has sent one.
     Statement(Option<u16>),
     /// `Step::Expect` has found another definition.
     Definition,
@@ -117,6 +117,22 @@ impl TargetFacts {
                 .into_iter()
                 .filter_map(|name| self.table(name))
                 .any(has_empty_search)
+    }
+
+    /// Removes the facts that these steps have outdated, so that the others can serve the next event.
+    pub fn outdate(&mut self, steps: &[Step]) {
+        for step in steps {
+            match step {
+                Step::RecordIntent { entry, .. } => self.journal = Some(Some(entry.clone())),
+                Step::Notify { .. } | Step::ForgetSharing(_) => self.shared_tables = None,
+                Step::CreateSchema { .. } | Step::CreateInParallel(_) => {}
+                step => {
+                    for table in step.tables() {
+                        self.forget(table);
+                    }
+                }
+            }
+        }
     }
 
     /// Forgets what a change to a table may have outdated.

@@ -14,7 +14,7 @@ use crate::diagnostic::Diagnostic;
 use crate::diagnostic::redactable::Redactable;
 use crate::ids::JobId;
 use crate::job::ExistingTable;
-use crate::planner::facts::{Question, TargetFacts};
+use crate::planner::facts::Question;
 use crate::planner::step::Step;
 use crate::scope::ProtectedSchemas;
 
@@ -68,22 +68,6 @@ impl<T> TargetPlan<T> {
     pub fn steps_after(&self, done: &[Step]) -> &[Step] {
         let common = self.steps.iter().zip(done).take_while(|(step, done)| step == done).count();
         &self.steps[common..]
-    }
-
-    /// Removes the facts that the steps have outdated, so that the others can serve the next plan.
-    pub fn outdate(&self, facts: &mut TargetFacts) {
-        for step in &self.steps {
-            match step {
-                Step::RecordIntent { entry, .. } => facts.journal = Some(Some(entry.clone())),
-                Step::Notify { .. } | Step::ForgetSharing(_) => facts.shared_tables = None,
-                Step::CreateSchema { .. } | Step::CreateInParallel(_) => {}
-                step => {
-                    for table in step.tables() {
-                        facts.forget(table);
-                    }
-                }
-            }
-        }
     }
 }
 

@@ -80,6 +80,21 @@ pub(super) struct ColumnConflict {
     pub shard: Option<String>,
 }
 
+impl ColumnConflict {
+    /// Gives the column the name that it has until the statement has run.
+    fn before(mut self: Box<Self>, intent: &ChangeIntent) -> Box<Self> {
+        if let Some((old, _)) = intent
+            .renamed_columns
+            .iter()
+            .find(|(_, new)| is_same_name(new, &self.current.name))
+        {
+            self.current.name.clone_from(old);
+            self.wanted.name.clone_from(old);
+        }
+        self
+    }
+}
+
 impl<'a> Reconciliation<'a> {
     /// # Errors
     /// The decision table does not permit the conversion of a column.
@@ -99,7 +114,8 @@ impl<'a> Reconciliation<'a> {
         let mut recorded = self.recorded.cloned().unwrap_or_default();
         recorded.rename_columns(&new_name, true);
         table.after.rename_columns(&new_name, true);
-        self.define_columns(&mut table)?;
+        self.define_columns(&mut table)
+            .map_err(|conflict| conflict.before(&table.intent))?;
         self.order_columns(&mut table.after);
         self.define_indexes(&recorded, &mut table.after);
         self.define_constraints(&recorded, &mut table.after);
@@ -280,8 +296,20 @@ impl<'a> Reconciliation<'a> {
             .is_some_and(|key| key.columns().any(|own| is_same_name(own, name)))
     }
 
+    /// Returns a column that keeps NULL in the rows that are not the source's, where `AUTO_INCREMENT` would invent a number.
+    fn unnumbered(&self, wanted: &ColumnDefinition) -> ColumnDefinition {
+        let mut column = wanted.clone();
+        let has_only_source_rows = !self.tenancy.has_history() && !self.tenancy.has_other_rows();
+        if column.is_auto_increment && !has_only_source_rows && !self.is_in_key(&column.name) {
+            column.is_auto_increment = false;
+            column.allow_null();
+        }
+        column
+    }
+
     /// Returns a column that the inserts of other writers can omit.
     fn new_column(&self, wanted: &ColumnDefinition) -> ColumnDefinition {
+        let wanted = &self.unnumbered(wanted);
         if self.tenancy.occupancy == Occupancy::Exclusive || self.is_in_key(&wanted.name) || wanted.generated.is_some() {
             return wanted.clone();
         }
@@ -308,6 +336,9 @@ impl<'a> Reconciliation<'a> {
         let is_converted = !is_widened && !stores(own, wanted) || is_redefined && self.recollates_shared_key(own, wanted);
         let is_too_narrow = !is_widened && !is_converted && !others.iter().all(|other| stores(preferred, other));
         let mut column = if is_too_narrow { own.clone() } else { preferred.clone() };
+        if own.is_nullable {
+            column = self.unnumbered(&column);
+        }
         // The rows of a writer that omits the column have its default, which therefore must not change.
         let is_omitted =
             others.len() < self.shards.len() || self.tenancy.occupancy == Occupancy::ForeignRows && column.default.is_none();
@@ -523,7 +554,12 @@ fn loses_values(own: &ColumnDefinition, new: &ColumnDefinition) -> bool {
         (DataType::Enum(_) | DataType::Set(_), DataType::VarChar(_) | DataType::Text(_)) => true,
         _ => stores_or_rejects(&Column::from(new).kind, &Column::from(own).kind) && !rounds_floats(new, own),
     };
-    own.generated.is_none() && (new.generated.is_some() || !is_exact)
+    match (&own.generated, &new.generated) {
+        (None, None) => !is_exact,
+        (None, Some(_)) => true,
+        (Some(generated), None) => generated.is_stored && !is_exact,
+        (Some(_), Some(_)) => false,
+    }
 }
 
 /// Whether the type of `wide` can store every value of the type of `narrow`.

@@ -170,6 +170,8 @@ fn archive_is_converted_only_if_its_values_stay_exact() {
         ("DATETIME(6)", "DATETIME", false),
         ("DATETIME", "DATE", false),
         ("INT", "INT AS (id * 2) STORED", false),
+        ("DECIMAL(8, 3) AS (id / 3) STORED", "DECIMAL(8, 3)", true),
+        ("DECIMAL(8, 3) AS (id / 3) STORED", "DECIMAL(6, 1)", false),
     ] {
         let current = table(&format!("a {before}"));
         let (wanted, intent) = run(Some(&current), &format!("ALTER TABLE t MODIFY a {after}"));

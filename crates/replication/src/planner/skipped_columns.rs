@@ -5,7 +5,7 @@ use peer_schema::table::SourceTable;
 
 use crate::planner::draft::Draft;
 use crate::planner::plan::Planned;
-use crate::planner::writers;
+use crate::planner::writers::{self, Writer};
 use crate::scope::{TableSelector, with_map};
 
 /// Returns `table` with those of its left-out columns that an operator has added to the target, and that have no values of the
@@ -13,6 +13,7 @@ use crate::scope::{TableSelector, with_map};
 pub(super) fn adopt(
     draft: &mut Draft<'_>,
     mut table: SourceTable,
+    other_writers: &[Writer],
     wanted: &TableSelector,
     is_candidate: impl Fn(&str) -> bool,
 ) -> Planned<SourceTable> {
@@ -30,7 +31,10 @@ pub(super) fn adopt(
         };
         let Some(own) = current.column(&added.name) else { continue };
         let is_alike = own.generated.is_none() && column_likeness(own, added) != Likeness::Different;
-        if is_alike && !writers::has_written_values(draft, &table, &current, own)? {
+        // Without a boundary, a search would find the values that an earlier shard has replicated.
+        let is_replicated = |other: &Writer| other.table.on_target().definition.column(&own.name).is_some();
+        let has_shard_values = table.contract().boundary().is_none() && other_writers.iter().any(is_replicated);
+        if is_alike && (has_shard_values || !writers::has_written_values(draft, &table, &current, own)?) {
             (table, left_out) = (wider, others);
         } else {
             let message = "a column is not replicated, because the target's has another definition or values of its own";

@@ -253,7 +253,7 @@ impl TableSetChange {
             if let Some(change) = &self.update
                 && table.map.as_ref().is_some_and(|map| !map.left_out.is_empty())
             {
-                table = skipped_columns::adopt(draft, table, &change.scope.selector(), |_| true)?;
+                table = skipped_columns::adopt(draft, table, &others, &change.scope.selector(), |_| true)?;
             }
             let start = self.resynchronize(draft, known, &mut table, &others)?;
             return Ok((table, start));

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::num::NonZeroU32;
 
 use itertools::Itertools;
-use peer_schema::definition::{ColumnDefault, ColumnDefinition, ServerVersion, TableDefinition};
+use peer_schema::definition::{ColumnDefault, ColumnDefinition, DataType, ServerVersion, TableDefinition};
 use peer_schema::sql::name::{TableName, has_name};
 use peer_schema::table::{RowHistory, RowProvenance, SourceTable, TableAttributes, TargetRole};
 
@@ -330,7 +330,12 @@ pub(super) fn has_written_values(
         _ if column.generated.is_some() => return Ok(false),
         Some(ColumnDefault::Literal(_)) => Filler::Default,
         Some(ColumnDefault::Clock) => common(),
-        None if !column.is_nullable => common(),
+        // As a JSON document, the literal would be a string.
+        None if !column.is_nullable && column.data_type == DataType::Json => common(),
+        None if !column.is_nullable => {
+            let implicit = column.omissible(current.server.family).default_sql();
+            implicit.map_or_else(common, Filler::Implicit)
+        }
         _ => Filler::Null,
     };
     let unwritten = RowSet::Unwritten {

@@ -332,7 +332,7 @@ impl ColumnDefinition {
     }
 
     /// Returns the text after `DEFAULT`.
-    pub(crate) fn default_sql(&self) -> Option<String> {
+    pub fn default_sql(&self) -> Option<String> {
         Some(match self.default.as_ref()? {
             ColumnDefault::Null => "NULL".into(),
             ColumnDefault::Literal(Literal::Bytes(bytes)) if matches!(self.data_type, DataType::Bit(_)) => {

@@ -44,11 +44,13 @@ impl PlanRunner {
         planner: impl Fn(&TargetSettings, &Progress, &TargetFacts) -> Result<TargetPlan<T>, Halt> + Send + Sync,
     ) -> Result<T, Error> {
         let mut done = Vec::new();
+        // The steps that have run, but are not part of the present plan.
+        let mut abandoned = Vec::new();
         let mut refused: Option<(Step, Error)> = None;
         loop {
             let plan = self.plan(committer, &planner).await?;
             let steps = plan.steps_after(&done).to_vec();
-            done.truncate(plan.steps.len() - steps.len());
+            abandoned.extend(done.drain(plan.steps.len() - steps.len()..));
             if let Some((step, error)) = refused.take() {
                 if steps.first() == Some(&step) {
                     return Err(give_up(committer, &step, error).await);
@@ -82,7 +84,8 @@ impl PlanRunner {
                 break;
             }
             if refused.is_none() {
-                plan.outdate(&mut self.facts);
+                self.facts.outdate(&abandoned);
+                self.facts.outdate(&plan.steps);
                 return Ok(plan.outcome);
             }
         }
@@ -135,7 +138,9 @@ fn refusal<'a>(step: &'a Step, error: &Error) -> Option<(&'a TableName, Refusal)
         Step::SwapRebuiltTable(alteration) => Some((&alteration.table, Refusal::RebuiltTable)),
         _ if error.is_missing_privilege() => None,
         Step::Alter(alteration) => Some((&alteration.table, Refusal::Statement(error.server_code()))),
-        Step::ExchangePartition { table, .. } => Some((table, Refusal::Statement(error.server_code()))),
+        Step::ExchangePartition { table, .. } | Step::RestoreForeignKey { table, .. } => {
+            Some((table, Refusal::Statement(error.server_code())))
+        }
         Step::Expect { table, .. } => Some((table, Refusal::Definition)),
         _ => None,
     }

@@ -88,7 +88,8 @@ pub(super) fn assess(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, st
             before.definition.column(name).is_none()
                 && column.is_some_and(|column| !column.has_volatile_default() && !column.is_auto_increment)
         };
-        let table = skipped_columns::adopt(draft, table, &statement.request.wanted, has_known_values)?;
+        let others = statement.other_writers(draft, before)?;
+        let table = skipped_columns::adopt(draft, table, &others, &statement.request.wanted, has_known_values)?;
         // The values of the other new columns do not matter, because they are not replicated.
         return match unsafe_change(statement, step, (before, &table), writers::recorded_tenancy(before, &[])) {
             Some(_) => Err(statement.not_skippable().into()),

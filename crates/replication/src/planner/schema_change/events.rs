@@ -32,6 +32,12 @@ impl PlannerEvent for SchemaChange<'_> {
     fn draft(&self, draft: &mut Draft<'_>) -> Planned<ProgressEdit> {
         let mut statement = PlannedStatement::new(draft.settings, self.request, self.progress, self.ddl);
         statement.attempt = earlier_attempt(draft, self.progress, self.ddl)?;
+        // A begun statement counts as approved, but the resynchronization that replaces a refused exchange may need an approval.
+        if let Attempt::Begun { before } = &statement.attempt
+            && review::is_exchange_refused(draft, &statement)
+        {
+            statement.attempt = Attempt::Refused { before: before.clone() };
+        }
         require_approvals(draft, &statement)?;
         if statement.renames_tables() && statement.attempt.is_begun() {
             statement.is_renamed = draft.facts.is_renamed.ok_or(Question::IsRenamed)?;

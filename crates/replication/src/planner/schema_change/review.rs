@@ -246,9 +246,20 @@ fn discarded_by_truncate(draft: &Draft<'_>, table: &SourceTable) -> Planned<Opti
         .then(|| format!("the archived rows of {name}")))
 }
 
+pub(super) fn is_exchange_refused(draft: &Draft<'_>, statement: &PlannedStatement<'_>) -> bool {
+    let mut partitioned = statement.ddl.steps.iter().filter_map(|step| match step {
+        DdlStep::Exchange { table, .. } => statement.outcome.table(table),
+        _ => None,
+    });
+    partitioned.any(|table| !draft.refusals(table.target_name()).is_empty())
+}
+
 /// Whether both tables of an `EXCHANGE PARTITION` have exactly the source's rows on the target, in the same partitions.
 fn can_exchange(draft: &Draft<'_>, statement: &PlannedStatement<'_>, names: [&TableName; 2]) -> Planned<bool> {
-    if !statement.applies() || !statement.ddl.session.server.is_like(draft.settings.server) {
+    if !statement.applies()
+        || !statement.ddl.session.server.is_like(draft.settings.server)
+        || is_exchange_refused(draft, statement)
+    {
         return Ok(false);
     }
     let mut layouts = Vec::new();
@@ -257,7 +268,6 @@ fn can_exchange(draft: &Draft<'_>, statement: &PlannedStatement<'_>, names: [&Ta
         let has_all_columns = table.map.as_ref().is_none_or(|map| map.columns.is_empty());
         if !statement.outcome.is_complete(name)
             || !has_all_columns
-            || !draft.refusals(table.target_name()).is_empty()
             || react(draft, statement, table, TableEvent::ExchangePartition)? != Reaction::Apply
         {
             return Ok(false);

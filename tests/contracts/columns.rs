@@ -1,0 +1,103 @@
+//! Changes of columns that must leave the target's own values as they are.
+
+use super::evidence::{TABLE, assert_rows, cluster_with};
+use crate::support::cluster::TestCluster;
+use crate::support::servers::servers;
+use crate::support::wait::until;
+
+const ARCHIVE: &str = "on_delete = \"skip\"";
+
+fn values(cluster: &TestCluster, columns: &str) -> String {
+    let sql = format!("SELECT GROUP_CONCAT(CONCAT_WS('/', {columns}) ORDER BY id) FROM {{}}.t");
+    cluster.text(&servers().target, &sql)
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_required_column_of_a_skipped_statement_is_adopted_only_with_its_implicit_default() {
+    let mut cluster = cluster_with("implicit", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], "");
+    cluster.job.sink = "on_ddl = { alter-table = \"skip\" }\n".into();
+    cluster.start_job();
+    let addition = "SET sql_mode = ''; ALTER TABLE {}.t ADD own INT NOT NULL, ADD amount DECIMAL(4, 1) NOT NULL, ADD body TEXT NOT NULL, \
+                    ADD label ENUM('x', 'y') NOT NULL, ADD day DATE NOT NULL, ADD flag BIT(1) NOT NULL, ADD raw BINARY(2) NOT NULL";
+    cluster.on_target(&[addition, "UPDATE {}.t SET own = 7"]);
+    cluster.on_source(&[
+        addition,
+        "UPDATE {}.t SET own = 1, amount = 2, body = 'b', label = 'y', day = '2020-01-02', flag = 1, raw = 'zz'",
+    ]);
+    assert_rows(&cluster, "1a");
+    assert_eq!(
+        values(&cluster, "own, amount, body, label, day, flag + 0, HEX(raw)"),
+        "7/2.0/b/y/2020-01-02/1/7A7A"
+    );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_auto_increment_gives_no_number_to_an_archived_row() {
+    let rows = "INSERT INTO {}.t VALUES (1, 'a', NULL), (2, 'b', 5)";
+    let cluster = cluster_with("unnumbered", &[TABLE, rows], ARCHIVE);
+    cluster.start_job();
+    cluster.on_source(&[
+        "DELETE FROM {}.t WHERE id = 1",
+        "ALTER TABLE {}.t MODIFY n INT NOT NULL AUTO_INCREMENT, ADD KEY (n)",
+    ]);
+    assert_rows(&cluster, "1a,2b");
+    assert_eq!(values(&cluster, "v, n"), "a,b/5");
+
+    cluster.on_source(&["ALTER TABLE {}.t MODIFY n INT NOT NULL"]);
+    assert_rows(&cluster, "1a,2b");
+    cluster.on_source(&["ALTER TABLE {}.t ADD number INT AUTO_INCREMENT UNIQUE"]);
+    assert_rows(&cluster, "1a,2b");
+    assert_eq!(values(&cluster, "v, n, number"), "a,b/5/1");
+    let report = cluster.peers.any().cli(&["verify", &cluster.job.name]);
+    let report = String::from_utf8(report.stdout).unwrap();
+    assert!(report.contains("has all of the source's rows"), "{report}");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p3_statement_that_moves_values_within_the_same_definition_runs_once() {
+    let setup = [
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, v CHAR(1), a INT, b INT)",
+        "INSERT INTO {}.t VALUES (1, 'a', 10, 100), (2, 'b', 20, 200)",
+    ];
+    let mut cluster = cluster_with("shifted", &setup, ARCHIVE);
+    cluster.start_job();
+    cluster.on_source(&["DELETE FROM {}.t WHERE id = 2"]);
+    assert_rows(&cluster, "1a,2b");
+    let lock = cluster.read_on_target("t");
+    cluster.on_source(&["ALTER TABLE {}.t DROP a, CHANGE b a INT, ADD b INT"]);
+    until("the statement waits for its lock", || cluster.target_lock_waiters("{}").pop());
+    cluster.peers.peer("one").signal("STOP");
+    drop(lock);
+    until("the statement has run", || {
+        (values(&cluster, "a, b") == "100,200").then_some(())
+    });
+    cluster.peers.peer_mut("one").kill();
+    cluster.peers.peer_mut("one").restart(None);
+    assert_rows(&cluster, "1a,2b");
+    assert_eq!(values(&cluster, "a, b"), "100,200");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_resync_replaces_a_table_whose_foreign_key_does_not_fit_its_old_column() {
+    let setup = [
+        "CREATE TABLE {}.parent (id INT PRIMARY KEY); INSERT INTO {}.parent VALUES (1)",
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, v CHAR(1), n INT NOT NULL, CONSTRAINT f FOREIGN KEY (n) REFERENCES {}.parent (id))",
+        "INSERT INTO {}.t VALUES (1, 'a', 1)",
+    ];
+    let cluster = cluster_with("setnull", &setup, "");
+    cluster.start_job();
+    cluster.on_source(&[
+        "SET sql_log_bin = 0",
+        "ALTER TABLE {}.t DROP FOREIGN KEY f, MODIFY n INT",
+        "ALTER TABLE {}.t ADD CONSTRAINT f FOREIGN KEY (n) REFERENCES {}.parent (id) ON DELETE SET NULL",
+        "INSERT INTO {}.t VALUES (2, 'b', NULL)",
+    ]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    cluster.await_rows(servers().target, "1a,2b");
+    let rule = "SELECT delete_rule FROM information_schema.referential_constraints WHERE constraint_schema = '{}'";
+    assert_eq!(cluster.text(&servers().target, rule), "SET NULL");
+}
