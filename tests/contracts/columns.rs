@@ -1,6 +1,7 @@
 //! Changes of columns that must leave the target's own values as they are.
 
 use super::evidence::{TABLE, assert_rows, cluster_with};
+use crate::advice::printed_fix::PrintedFix;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::servers;
 use crate::support::wait::until;
@@ -12,24 +13,51 @@ fn values(cluster: &TestCluster, columns: &str) -> String {
     cluster.text(&servers().target, &sql)
 }
 
+fn verification(cluster: &TestCluster) -> String {
+    String::from_utf8(cluster.peers.any().cli(&["verify", &cluster.job.name]).stdout).unwrap()
+}
+
 #[test]
 #[ignore = "needs MySQL"]
 fn p1_required_column_of_a_skipped_statement_is_adopted_only_with_its_implicit_default() {
     let mut cluster = cluster_with("implicit", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], "");
     cluster.job.sink = "on_ddl = { alter-table = \"skip\" }\n".into();
     cluster.start_job();
-    let addition = "SET sql_mode = ''; ALTER TABLE {}.t ADD own INT NOT NULL, ADD amount DECIMAL(4, 1) NOT NULL, ADD body TEXT NOT NULL, \
-                    ADD label ENUM('x', 'y') NOT NULL, ADD day DATE NOT NULL, ADD flag BIT(1) NOT NULL, ADD raw BINARY(2) NOT NULL";
-    cluster.on_target(&[addition, "UPDATE {}.t SET own = 7"]);
+    let addition = "SET sql_mode = ''; ALTER TABLE {}.t ADD amount DECIMAL(4, 1) NOT NULL, ADD body TEXT NOT NULL, \
+                    ADD label ENUM('x', 'y') NOT NULL, ADD day DATE NOT NULL, ADD flag BIT(1) NOT NULL, \
+                    ADD raw BINARY(2) NOT NULL, ADD doc JSON NOT NULL";
+    cluster.on_target(&[addition]);
     cluster.on_source(&[
         addition,
-        "UPDATE {}.t SET own = 1, amount = 2, body = 'b', label = 'y', day = '2020-01-02', flag = 1, raw = 'zz'",
+        "UPDATE {}.t SET amount = 2, body = 'b', label = 'y', day = '2020-01-02', flag = 1, raw = 'zz', doc = '3'",
     ]);
     assert_rows(&cluster, "1a");
     assert_eq!(
-        values(&cluster, "own, amount, body, label, day, flag + 0, HEX(raw)"),
-        "7/2.0/b/y/2020-01-02/1/7A7A"
+        values(&cluster, "amount, body, label, day, flag + 0, HEX(raw), doc"),
+        "2.0/b/y/2020-01-02/1/7A7A/3"
     );
+
+    cluster.on_target(&["ALTER TABLE {}.t ADD own INT NOT NULL", "UPDATE {}.t SET own = 7"]);
+    cluster.on_source(&["ALTER TABLE {}.t ADD own INT NOT NULL"]);
+    assert_rows(&cluster, "1a");
+    let report = verification(&cluster);
+    assert!(report.contains("not compared: column `own`"), "{report}");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_statement_that_replaces_nulls_cannot_be_skipped() {
+    let mut cluster = cluster_with("nonulls", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', NULL)"], "");
+    cluster.job.sink = "on_ddl = { alter-table = \"skip\" }\n".into();
+    cluster.start_job();
+    cluster.on_source(&["SET sql_mode = ''", "ALTER TABLE {}.t MODIFY n INT NOT NULL"]);
+    let fix = PrintedFix::await_for(&cluster, "PEER1318");
+    assert!(fix.text().contains("set alter-table = \"apply\""), "{}", fix.text());
+    cluster.job.sink = "on_ddl = { alter-table = \"apply\" }\n".into();
+    cluster.cli(&["submit", &cluster.file(), "--update"]);
+    until("the row has the source's value", || {
+        (values(&cluster, "v, n") == "a/0").then_some(())
+    });
 }
 
 #[test]
@@ -50,8 +78,7 @@ fn p15_auto_increment_gives_no_number_to_an_archived_row() {
     cluster.on_source(&["ALTER TABLE {}.t ADD number INT AUTO_INCREMENT UNIQUE"]);
     assert_rows(&cluster, "1a,2b");
     assert_eq!(values(&cluster, "v, n, number"), "a,b/5/1");
-    let report = cluster.peers.any().cli(&["verify", &cluster.job.name]);
-    let report = String::from_utf8(report.stdout).unwrap();
+    let report = verification(&cluster);
     assert!(report.contains("has all of the source's rows"), "{report}");
 }
 
@@ -76,6 +103,9 @@ fn p3_statement_that_moves_values_within_the_same_definition_runs_once() {
     });
     cluster.peers.peer_mut("one").kill();
     cluster.peers.peer_mut("one").restart(None);
+    PrintedFix::await_for(&cluster, "PEER1318")
+        .follow("look at the values", || assert_eq!(values(&cluster, "a, b"), "100,200"))
+        .recover(&cluster);
     assert_rows(&cluster, "1a,2b");
     assert_eq!(values(&cluster, "a, b"), "100,200");
 }

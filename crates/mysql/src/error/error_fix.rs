@@ -92,7 +92,7 @@ pub(crate) fn schema_change_fix(code: u16, message: &Redactable) -> Action {
         1050 => rename("table"),
         1060 => rename("column"),
         1061 => rename("index"),
-        1062 => "on the target, delete the duplicate rows that the source does not have".into(),
+        1062 => "on the target, save and then delete the duplicate rows that the source does not have".into(),
         1054 | 1072 | 1091 => redactable!("on the target, add `{}` to the table again, as it was on the source", named).into(),
         _ => server_fix(code).unwrap_or_else(|| "make this change manually on the target, in a form that it accepts".into()),
     }

@@ -16,11 +16,6 @@ pub fn definition_hash(definition: &TableDefinition) -> String {
     hex256(stable_text(definition).as_bytes())[..60].to_owned()
 }
 
-/// Like `definition_hash`, but also covers the rows.
-pub(crate) fn contents_hash(definition: &TableDefinition, checksum: u64) -> String {
-    hex256(format!("{}\n{checksum}", stable_text(definition)).as_bytes())[..60].to_owned()
-}
-
 fn stable_text(definition: &TableDefinition) -> String {
     String::from(TableDefinition {
         counter: None,
@@ -72,6 +67,8 @@ pub enum ApprovalReason {
     Feature,
     /// The plan may discard data or leave different rows.
     Plan,
+    /// The target does not show whether an interrupted statement has run. The approval says that the table now has its effect.
+    Outcome,
 }
 
 /// The state of the statement in the journal.
@@ -129,6 +126,11 @@ impl Attempt {
     /// Whether the journal records the intent to run the statement.
     pub fn is_begun(&self) -> bool {
         matches!(self, Self::Begun { .. })
+    }
+
+    /// Whether the job has reported this reason to an operator.
+    pub(crate) fn has_asked(&self, reason: ApprovalReason) -> bool {
+        matches!(self, Self::Asked { reasons, .. } if reasons.iter().any(|(reported, _)| *reported == reason))
     }
 
     /// Whether an operator has restarted the job since it reported this reason. `restarts` is the current number of restarts. A

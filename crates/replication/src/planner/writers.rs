@@ -330,7 +330,10 @@ pub(super) fn has_written_values(
         _ if column.generated.is_some() => return Ok(false),
         Some(ColumnDefault::Literal(_)) => Filler::Default,
         Some(ColumnDefault::Clock) => common(),
-        // As a JSON document, the literal would be a string.
+        // Compared with a JSON document, the literal would be a string.
+        None if !column.is_nullable && column.data_type == DataType::Json && !current.server.is_mariadb() => {
+            Filler::Implicit("CAST('null' AS JSON)".into())
+        }
         None if !column.is_nullable && column.data_type == DataType::Json => common(),
         None if !column.is_nullable => {
             let implicit = column.omissible(current.server.family).default_sql();

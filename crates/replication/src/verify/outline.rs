@@ -6,7 +6,7 @@ use peer_schema::definition::compare::{
 use peer_schema::definition::{
     ColumnDefinition, DataType, ServerVersion, TableDefinition, doubtful_columns, for_target, is_doubtful_check,
 };
-use peer_schema::sql::name::is_same_name;
+use peer_schema::sql::name::{has_name, is_same_name};
 use peer_schema::table::compatibility::{column_difference, keep_wider_columns};
 use peer_schema::table::{Column, ColumnRole, SourceTable, TableAttributes};
 use serde::{Deserialize, Serialize};
@@ -71,6 +71,10 @@ pub fn compare(table: &SourceTable, source: &TableOutline, target: &TableOutline
         // The rows of a writer that lacks a column depend on its default.
         for column in &mut expected.table.columns {
             if let Some(own) = actual.column(&column.name) {
+                if own.is_nullable && column.is_auto_increment {
+                    column.is_auto_increment = false;
+                    column.allow_null();
+                }
                 column.default.clone_from(&own.default);
                 column.has_on_update = own.has_on_update;
             }
@@ -87,7 +91,20 @@ pub fn compare(table: &SourceTable, source: &TableOutline, target: &TableOutline
         expected.is_some_and(|expected| column_difference(own, expected).is_some())
     });
     for difference in differences(&expected.table, actual) {
-        found.has_extra_columns |= (difference.kind, difference.part) == (Discrepancy::Extra, TablePart::Column);
+        let is_extra_column = (difference.kind, difference.part) == (Discrepancy::Extra, TablePart::Column);
+        found.has_extra_columns |= is_extra_column;
+        if is_extra_column
+            && table
+                .map
+                .as_ref()
+                .is_some_and(|map| has_name(&map.left_out, &difference.name))
+        {
+            let name = &difference.name;
+            found.notes.push(format!(
+                "not compared: column `{name}`, which is not replicated because `on_ddl` has skipped it"
+            ));
+            continue;
+        }
         let list = if is_harmless(&difference, table) {
             &mut found.notes
         } else {

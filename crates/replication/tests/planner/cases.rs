@@ -56,6 +56,25 @@ fn required_column_is_adopted_only_without_values_of_its_own() {
 }
 
 #[test]
+fn statement_that_rewrites_values_cannot_be_skipped() {
+    for (column, change) in [
+        ("c INT", "c INT AUTO_INCREMENT, ADD KEY k (c)"),
+        ("c INT AS (id * 2) STORED", "c INT AS (id * 3) STORED"),
+    ] {
+        let mut world = World::new(Crashes::Never);
+        assert!(world.on_source(&ddl(&format!("CREATE TABLE t (id INT NOT NULL, {column}, PRIMARY KEY (id))"))));
+        world.submit(&Setup {
+            on_ddl: "{ alter-table = \"skip\" }",
+            ..Setup::all().remove(0)
+        });
+        assert!(world.settle(true).is_none());
+        assert!(world.on_source(&ddl(&format!("ALTER TABLE t MODIFY {change}"))));
+        let stop = world.settle(true).expect(change);
+        assert!(stop.text.contains("changes the table's rows"), "{}", stop.text);
+    }
+}
+
+#[test]
 fn later_shard_adopts_a_column_that_an_earlier_one_has_filled() {
     for shard in [Shard::SameJob, Shard::OtherJob] {
         let mut world = skipping_jobs(Ownership::Merge, shard);
@@ -70,8 +89,8 @@ fn later_shard_adopts_a_column_that_an_earlier_one_has_filled() {
     }
 }
 
-#[test]
-fn crash_does_not_approve_the_resync_that_replaces_a_refused_exchange() {
+/// Lets the source exchange row 2 of `t` into `x`. On the target, `t` has an INT column of its own, and `x` has one of this type.
+fn exchanging(is_two_way: bool, own_type: &str) -> World {
     let mut world = World::new(Crashes::AfterEachStep);
     let columns = "(id INT NOT NULL, PRIMARY KEY (id))";
     let partitions = "PARTITION BY LIST (id MOD 2) (PARTITION even VALUES IN (0), PARTITION odd VALUES IN (1))";
@@ -79,13 +98,29 @@ fn crash_does_not_approve_the_resync_that_replaces_a_refused_exchange() {
     assert!(world.on_source(&ddl(&format!("CREATE TABLE x {columns}"))));
     assert!(world.on_source(&Statement::Insert("t".into(), Row::from([("id".into(), 2)]))));
     world.submit(&Setup {
-        is_two_way: true,
+        is_two_way,
         ..Setup::all().remove(0)
     });
     assert!(world.settle(true).is_none());
-    assert!(world.on_target(&ddl("ALTER TABLE t ADD c INT")) && world.on_target(&ddl("ALTER TABLE x ADD c BIGINT")));
+    assert!(world.on_target(&ddl("ALTER TABLE t ADD c INT")));
+    assert!(world.on_target(&ddl(&format!("ALTER TABLE x ADD c {own_type}"))));
     assert!(world.on_source(&ddl("ALTER TABLE t EXCHANGE PARTITION even WITH TABLE x")));
+    world
+}
 
+#[test]
+fn another_checksum_does_not_prove_an_exchange_if_others_write_to_the_table() {
+    let mut world = exchanging(false, "INT");
+    let stop = world.settle(true).unwrap_or_else(|| panic!("{}", world.history()));
+    assert!(stop.text.contains("only if they have not moved"), "{}", stop.text);
+    world.follow(&stop);
+    assert!(world.settle(true).is_none());
+    assert_eq!(world.target_tables()["x"].rows.len(), 1);
+}
+
+#[test]
+fn crash_does_not_approve_the_resync_that_replaces_a_refused_exchange() {
+    let mut world = exchanging(true, "BIGINT");
     let stop = world.settle(true).unwrap_or_else(|| panic!("{}", world.history()));
     assert_eq!(stop.remedy, Some(Remedy::Approve));
     assert_eq!(world.target_tables()["x"].rows, []);
@@ -115,7 +150,17 @@ fn archive() -> World {
 #[test]
 fn statement_that_moves_values_within_the_same_definition_runs_once() {
     let shift = ddl("ALTER TABLE t DROP c, CHANGE b c INT, ADD b INT AFTER id");
-    assert_eq!(values_after(&mut archive(), &[shift]), [Some(5)]);
+    let mut world = archive();
+    assert!(world.on_source(&shift));
+    while let Some(stop) = world.settle(true) {
+        assert!(stop.text.contains("only if they have not moved"), "{}", stop.text);
+        assert!(world.settle(true).is_some(), "the job continues without an approval");
+        if !world.target_tables()["t"].rows[0].contains_key("c") {
+            assert!(world.on_target(&shift));
+        }
+        world.follow(&stop);
+    }
+    assert_eq!(values_after(&mut world, &[]), [Some(5)]);
 }
 
 #[test]

@@ -36,6 +36,8 @@ pub(super) struct AlteredTable {
     pub defers_indexes: bool,
     /// The stop that applies unless an operator has approved this plan.
     pub objection: Option<Diagnostic>,
+    /// Whether `change` may have run already, and repeating it would move values that a resynchronization cannot restore.
+    pub has_unknown_outcome: bool,
 }
 
 impl AlteredTable {
@@ -47,6 +49,7 @@ impl AlteredTable {
             may_replace: false,
             defers_indexes: false,
             objection: None,
+            has_unknown_outcome: false,
         }
     }
 }
@@ -85,8 +88,7 @@ pub(super) fn assess(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, st
         let table = mapping::skipped(statement, before, &after)?;
         let has_known_values = |name: &str| {
             let column = after.definition.column(name);
-            before.definition.column(name).is_none()
-                && column.is_some_and(|column| !column.has_volatile_default() && !column.is_auto_increment)
+            before.definition.column(name).is_none() && column.is_some_and(|column| !column.has_volatile_default())
         };
         let others = statement.other_writers(draft, before)?;
         let table = skipped_columns::adopt(draft, table, &others, &statement.request.wanted, has_known_values)?;
@@ -244,6 +246,7 @@ fn conclude(
         || has_uncompared_values(&after);
     let rewrites_key = !change.has_rebuilt_table() && after.key.is_some() && key_differs(before, &after);
     let mut altered = AlteredTable {
+        has_unknown_outcome: is_live && !is_done && !may_replace && change.has_unknown_outcome(&statement.attempt),
         change: (!is_done && !is_anticipated && !change.removes_other_rows()).then_some(change),
         may_replace,
         defers_indexes,

@@ -1,7 +1,7 @@
 //! The events that a source's statement causes.
 
 use itertools::Itertools;
-use peer_schema::table::TableAttributes;
+use peer_schema::table::{TableAttributes, TargetRole};
 
 use crate::ddl::DdlAction;
 use crate::ddl::takeover::{ApprovalReason, Attempt, JournalEntry, definition_hash};
@@ -38,6 +38,11 @@ impl PlannerEvent for SchemaChange<'_> {
         {
             statement.attempt = Attempt::Refused { before: before.clone() };
         }
+        if statement.attempt.has_asked(ApprovalReason::Outcome)
+            && !statement.attempt.is_approved(ApprovalReason::Outcome, self.request.restarts)
+        {
+            return Err(unknown_outcome(&statement).into());
+        }
         require_approvals(draft, &statement)?;
         if statement.renames_tables() && statement.attempt.is_begun() {
             statement.is_renamed = draft.facts.is_renamed.ok_or(Question::IsRenamed)?;
@@ -50,6 +55,9 @@ impl PlannerEvent for SchemaChange<'_> {
             }
         }
         let mut review = review::review(draft, &statement, &self.progress.tables)?;
+        if review.has_unknown_outcome {
+            return pause(draft, &statement, &[ApprovalReason::Outcome], unknown_outcome(&statement));
+        }
         if let Some(objection) = review.objection.take() {
             if !statement.attempt.is_approved(ApprovalReason::Plan, self.request.restarts) {
                 return pause(draft, &statement, &[ApprovalReason::Plan], objection);
@@ -134,6 +142,22 @@ fn earlier_attempt(draft: &Draft<'_>, progress: &Progress, ddl: &Ddl) -> Planned
         .into()),
         _ => Ok(Attempt::None),
     }
+}
+
+fn unknown_outcome(statement: &PlannedStatement<'_>) -> Diagnostic {
+    let note = match statement.settings.role {
+        TargetRole::Active => "Set sql_log_bin = 0 for it, or it flows back.",
+        _ => "",
+    };
+    let fix = Action::manual("look at the values on the target, and run the statement there only if they have not moved");
+    statement.not_replicable(
+        redactable!(
+            "`{}`, which was interrupted on the target, and which moves values without changing a definition",
+            statement.ddl.excerpt()
+        ),
+        "a table that shows whether the statement has run, because it must not run twice",
+        fix.then(Remedy::Approve).note(note),
+    )
 }
 
 /// Pauses for the reasons that do not depend on the target's tables.

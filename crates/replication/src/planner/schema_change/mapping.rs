@@ -1,6 +1,7 @@
 //! Relates the columns of a source table to those on the target, across a schema change.
 
-use peer_schema::definition::ChangeIntent;
+use peer_schema::definition::compare::{Likeness, column_likeness};
+use peer_schema::definition::{ChangeIntent, ColumnDefinition};
 use peer_schema::sql::name::{has_name, is_same_name};
 use peer_schema::table::compatibility::rounding_differences;
 use peer_schema::table::{MappedColumn, SourceTable};
@@ -50,10 +51,23 @@ pub(super) fn skipped(statement: &PlannedStatement<'_>, before: &SourceTable, af
                     old.name
                 )));
             }
+            Some(old) if is_recomputed(before, after, &old.name) => return Err(statement.not_skippable().into()),
             Some(_) => {}
         }
     }
     statement.resolved_table(&after.name, &left)
+}
+
+/// Whether a generated column gets another expression.
+fn is_recomputed(before: &SourceTable, after: &SourceTable, name: &str) -> bool {
+    let columns = before.definition.column(name).zip(after.definition.column(name));
+    columns.is_some_and(|(old, new)| {
+        let with_expression = ColumnDefinition {
+            generated: new.generated.clone(),
+            ..old.clone()
+        };
+        column_likeness(old, &with_expression) == Likeness::Different
+    })
 }
 
 /// Returns the columns that are not replicated because the schema change that added them was skipped. The names reflect any

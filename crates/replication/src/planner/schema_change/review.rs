@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use itertools::Itertools;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::SourceTable;
+use peer_schema::table::{SourceTable, TargetRole};
 
 use crate::contract::{ForeignParts, RowSet, SurplusRows, surplus_rows};
-use crate::ddl::takeover::{Attempt, TakeoverDecision, verdict};
+use crate::ddl::takeover::{ApprovalReason, Attempt, TakeoverDecision, verdict};
 use crate::diagnostic::{Action, Diagnostic, Remedy};
 use crate::planner::draft::Draft;
 use crate::planner::plan::{Planned, gather};
@@ -30,6 +31,8 @@ pub(super) struct Review {
     pub intent: Option<Attempt>,
     /// The stop that applies unless an operator has approved this plan.
     pub objection: Option<Diagnostic>,
+    /// Whether only an operator can tell if an earlier owner has run the statement.
+    pub has_unknown_outcome: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,15 +59,20 @@ pub(super) fn review(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, ta
             DdlStep::Execute { .. } | DdlStep::Swap { .. } => {
                 let altered = review.altered.insert(alter::assess(draft, statement, step)?);
                 objections.push(altered.objection.take());
+                review.has_unknown_outcome = altered.has_unknown_outcome;
                 review.intent = altered.change.as_ref().map(TargetChange::attempt);
             }
             DdlStep::Exchange { table, with, .. } if can_exchange(draft, statement, [table, with])? => {
                 // A second exchange would undo the first. If both sides have identical rows, it is harmless.
                 let before = draft.checksum(statement.known(with)?.target_name())?.to_string();
-                review.exchange = Exchange::Done;
-                if verdict(&statement.attempt, &before, Some(statement.attempt.is_begun())) == TakeoverDecision::Run {
+                if statement.attempt.has_asked(ApprovalReason::Outcome) {
+                    review.exchange = Exchange::Done;
+                } else if verdict(&statement.attempt, &before, Some(statement.attempt.is_begun())) == TakeoverDecision::Run {
                     review.exchange = Exchange::Due;
                     review.intent = Some(Attempt::Begun { before });
+                } else {
+                    review.exchange = Exchange::Done;
+                    review.has_unknown_outcome = admits_local_writes(draft, statement, statement.known(with)?)?;
                 }
             }
             _ => {}
@@ -114,7 +122,7 @@ fn review_whole_tables(
 }
 
 fn objection_to(statement: &PlannedStatement<'_>, reason: &str, losses: Vec<Option<String>>) -> Option<Diagnostic> {
-    let losses: Vec<String> = losses.into_iter().flatten().collect();
+    let losses: Vec<String> = losses.into_iter().flatten().unique().collect();
     (!losses.is_empty()).then(|| statement.objection(reason, &losses.join(", and ")))
 }
 
@@ -244,6 +252,13 @@ fn discarded_by_truncate(draft: &Draft<'_>, table: &SourceTable) -> Planned<Opti
     Ok(draft
         .has_rows(name, RowSet::All)?
         .then(|| format!("the archived rows of {name}")))
+}
+
+/// Whether an application at the target's site may have changed the table's checksum.
+fn admits_local_writes(draft: &Draft<'_>, statement: &PlannedStatement<'_>, table: &SourceTable) -> Planned<bool> {
+    let current = draft.definition(table.target_name())?.unwrap_or_default();
+    let foreign = ForeignParts::new(table, &current, &[&statement.target_definition(table)]);
+    Ok(draft.settings.role == TargetRole::Active || foreign.stored_columns(&current).next().is_some())
 }
 
 pub(super) fn is_exchange_refused(draft: &Draft<'_>, statement: &PlannedStatement<'_>) -> bool {

@@ -68,8 +68,9 @@ pub(super) fn unsafe_change(
         session: &statement.ddl.session,
         target: statement.settings.server,
         is_by_tool: matches!(step, DdlStep::Swap { .. }),
-        has_all_rows: statement.outcome.is_complete(&before.name) && tenancy.has_source_rows(),
-        may_keep_wider_columns: !tenancy.is_restorable(),
+        // A skipped statement neither numbers nor converts the target's rows.
+        has_all_rows: statement.outcome.is_complete(&before.name) && tenancy.has_source_rows() && !statement.is_skipped(),
+        may_keep_wider_columns: !tenancy.is_restorable() || statement.is_skipped(),
         plain_columns: &after.plain_columns(),
         omitted_columns: &after.omitted_columns(),
     };

@@ -223,7 +223,9 @@ impl<'a> PlannedStatement<'a> {
                 self.ddl.excerpt()
             ),
             format!("{kind} that leaves the rows unchanged"),
-            Action::edit_job(format!("remove {kind} from `on_ddl` and `filter.skip`")),
+            Action::edit_job(format!(
+                "set {kind} = \"apply\" in `on_ddl`, and remove it from `filter.skip`"
+            )),
         )
     }
 

@@ -1,5 +1,6 @@
 //! The `ALTER TABLE` that follows from a source's statement, and its alternatives if the server refuses it.
 
+use itertools::Itertools;
 use peer_schema::definition::compare::{differences, have_same_partitions, is_unchanged};
 use peer_schema::definition::{ChangeIntent, ColumnDefinition, DdlSession, TableDefinition};
 use peer_schema::sql::name::is_same_name;
@@ -7,7 +8,7 @@ use peer_schema::table::SourceTable;
 
 use crate::contract::{ForeignParts, SurplusRows, skipped_writes, surplus_rows};
 use crate::ddl::online_change;
-use crate::ddl::takeover::{Attempt, TakeoverDecision, contents_hash, definition_hash, verdict, wording_effect};
+use crate::ddl::takeover::{ApprovalReason, Attempt, TakeoverDecision, definition_hash, verdict, wording_effect};
 use crate::planner::draft::Draft;
 use crate::planner::expectation::{CitedStatement, Expectation};
 use crate::planner::facts::Refusal;
@@ -41,8 +42,6 @@ pub(super) struct TargetChange {
     /// Takes the place of the new columns if other shards have stale values that a narrower column rejects.
     wider_columns: Option<Vec<ColumnDefinition>>,
     method: AlterMethod,
-    /// The table's checksum, if only that shows whether the change has run.
-    checksum: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,27 +94,20 @@ impl TargetChange {
         // The source may have been upgraded since the table last changed. Both definitions must be translated by the same rules.
         let mut old = before.clone();
         old.definition_mut().server = after.definition.server;
-        let alteration = TableAlteration {
-            table,
-            before: statement.target_definition(&old),
-            after: statement.target_definition(after),
-            intent: mapping::target_intent(statement, &intent, before, after)?,
-            current,
-            session: DdlSession {
-                sql_mode: if is_replayed { source.sql_mode } else { LOSSLESS_MODE },
-                ..source.clone()
-            },
-            is_resynced: false,
-            is_journaled: true,
-        };
-        let checksum = if moves_values_invisibly(&alteration) {
-            Some(draft.checksum(&alteration.table)?)
-        } else {
-            None
-        };
         Ok(Self {
-            alteration,
-            checksum,
+            alteration: TableAlteration {
+                table,
+                before: statement.target_definition(&old),
+                after: statement.target_definition(after),
+                intent: mapping::target_intent(statement, &intent, before, after)?,
+                current,
+                session: DdlSession {
+                    sql_mode: if is_replayed { source.sql_mode } else { LOSSLESS_MODE },
+                    ..source.clone()
+                },
+                is_resynced: false,
+                is_journaled: true,
+            },
             is_by_tool,
             is_reconciled: false,
             wider_columns: None,
@@ -129,12 +121,8 @@ impl TargetChange {
 
     /// Returns the journal entry to write before the statement runs.
     pub(super) fn attempt(&self) -> Attempt {
-        let current = &self.alteration.current;
         Attempt::Begun {
-            before: match self.checksum {
-                Some(checksum) => contents_hash(current, checksum),
-                None => definition_hash(current),
-            },
+            before: definition_hash(&self.alteration.current),
         }
     }
 
@@ -207,9 +195,19 @@ impl TargetChange {
         foreign
     }
 
-    /// Whether the table has changed since an earlier owner began the statement.
+    /// Whether the table has changed since an earlier owner began the statement. An operator may have had to confirm that.
     fn is_interrupted(&self, attempt: &Attempt) -> bool {
-        attempt.is_begun() && *attempt != self.attempt()
+        attempt.is_begun() && *attempt != self.attempt() || attempt.has_asked(ApprovalReason::Outcome)
+    }
+
+    /// Whether an earlier owner may have run the change without a trace, because columns take each other's names and positions.
+    pub(super) fn has_unknown_outcome(&self, attempt: &Attempt) -> bool {
+        let change = self.alteration.change();
+        let names = |table: &TableDefinition| table.columns.iter().map(|column| column.name.to_lowercase()).collect_vec();
+        *attempt == self.attempt()
+            && change.intent.renamed_columns.iter().any(|(old, new)| !is_same_name(old, new))
+            && names(change.before) == names(change.after)
+            && !change.is_detectable()
     }
 
     /// Adapts the change to the table's other rows, and records the retired columns in the contract of `table`.
@@ -308,11 +306,11 @@ impl TargetChange {
         if *attempt == Attempt::None || self.is_reconciled {
             return Ok(false);
         }
+        if attempt.has_asked(ApprovalReason::Outcome) {
+            return Ok(true);
+        }
         let TableAlteration { table, current, .. } = &self.alteration;
         let change = self.alteration.change();
-        if self.checksum.is_some() && !change.is_detectable() {
-            return Ok(self.is_interrupted(attempt));
-        }
         let has_effect = if change.is_detectable() {
             (!is_unchanged(change.before, current)).then(|| change.unmet(current).is_empty())
         } else if attempt.is_begun() && change.intent.dropped_columns.is_empty() && !change.intent.removes_rows() {
@@ -470,17 +468,4 @@ impl TargetChange {
             Refusal::Definition | Refusal::RebuiltTable => false,
         }
     }
-}
-
-/// Whether columns take each other's names and positions, so that the table has the same columns as before.
-fn moves_values_invisibly(alteration: &TableAlteration) -> bool {
-    let names = |table: &TableDefinition| {
-        table
-            .columns
-            .iter()
-            .map(|column| column.name.to_lowercase())
-            .collect::<Vec<_>>()
-    };
-    let mut renames = alteration.intent.renamed_columns.iter();
-    renames.any(|(old, new)| !is_same_name(old, new)) && names(&alteration.before) == names(&alteration.after)
 }

@@ -1,7 +1,6 @@
 //! The modelled target: it answers the planner's questions, and executes its steps.
 
 use std::collections::{BTreeMap, HashSet};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use peer_replication::ddl::takeover::{Attempt, JournalEntry};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode, Remedy};
@@ -188,8 +187,8 @@ impl Target {
                 facts.table_mut(name).row_count = Some(self.database.table(name).map_err(missing)?.rows.len() as u64)
             }
             Question::Checksum(name) => {
-                let rows = self.database.table(name).map_err(missing)?.snapshot().rows;
-                facts.table_mut(name).checksum = Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(rows));
+                let rows = &self.database.table(name).map_err(missing)?.rows;
+                facts.table_mut(name).checksum = Some(rows.iter().flat_map(|row| row.values()).sum::<i64>().unsigned_abs());
             }
         }
         Ok(())
