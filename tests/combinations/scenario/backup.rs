@@ -48,11 +48,17 @@ fn back_up(session: &mut Session, schemas: &[String]) -> Vec<String> {
         for table in session.tables(schema) {
             let name = format!("{schema}.`{table}`");
             let copy = format!("backup.{schema}_{table}");
+            let columns = session
+                .column(&format!(
+                    "SELECT CONCAT('`', column_name, '`') FROM information_schema.columns \
+                     WHERE table_schema = '{schema}' AND table_name = '{table}' AND extra NOT LIKE '% GENERATED%'"
+                ))
+                .join(", ");
             session.run(&format!(
-                "CREATE TABLE {copy} LIKE {name}; INSERT INTO {copy} SELECT * FROM {name}"
+                "CREATE TABLE {copy} LIKE {name}; INSERT INTO {copy} ({columns}) SELECT {columns} FROM {name}"
             ));
             statements.push(session.definition(&name).unwrap());
-            statements.push(format!("INSERT INTO {name} SELECT * FROM {copy}"));
+            statements.push(format!("INSERT INTO {name} ({columns}) SELECT {columns} FROM {copy}"));
         }
     }
     statements.push("SET foreign_key_checks = 1".to_owned());
