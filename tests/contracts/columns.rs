@@ -52,12 +52,10 @@ fn p1_statement_that_replaces_nulls_cannot_be_skipped() {
     cluster.start_job();
     cluster.on_source(&["SET sql_mode = ''", "ALTER TABLE {}.t MODIFY n INT NOT NULL"]);
     let fix = PrintedFix::await_for(&cluster, "PEER1318");
-    assert!(fix.text().contains("set alter-table = \"apply\""), "{}", fix.text());
     cluster.job.sink = "on_ddl = { alter-table = \"apply\" }\n".into();
-    cluster.cli(&["submit", &cluster.file(), "--update"]);
-    until("the row has the source's value", || {
-        (values(&cluster, "v, n") == "a/0").then_some(())
-    });
+    fix.edit("set alter-table = \"apply\"", cluster.file()).recover(&cluster);
+    assert_rows(&cluster, "1a");
+    assert_eq!(values(&cluster, "v, n"), "a/0");
 }
 
 #[test]

@@ -90,19 +90,13 @@ pub fn compare(table: &SourceTable, source: &TableOutline, target: &TableOutline
         let expected = expected_columns.iter().find(|column| is_same_name(&column.name, &own.name));
         expected.is_some_and(|expected| column_difference(own, expected).is_some())
     });
+    let left_out = table.map.as_ref().map_or(&[][..], |map| &map.left_out);
+    let skipped = |name| format!("not compared: column `{name}`, which is not replicated because `on_ddl` has skipped it");
+    found.notes.extend(left_out.iter().map(skipped));
     for difference in differences(&expected.table, actual) {
         let is_extra_column = (difference.kind, difference.part) == (Discrepancy::Extra, TablePart::Column);
         found.has_extra_columns |= is_extra_column;
-        if is_extra_column
-            && table
-                .map
-                .as_ref()
-                .is_some_and(|map| has_name(&map.left_out, &difference.name))
-        {
-            let name = &difference.name;
-            found.notes.push(format!(
-                "not compared: column `{name}`, which is not replicated because `on_ddl` has skipped it"
-            ));
+        if is_extra_column && has_name(left_out, &difference.name) {
             continue;
         }
         let list = if is_harmless(&difference, table) {

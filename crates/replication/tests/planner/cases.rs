@@ -119,6 +119,18 @@ fn another_checksum_does_not_prove_an_exchange_if_others_write_to_the_table() {
 }
 
 #[test]
+fn resync_in_place_of_an_exchange_asks_before_it_loses_the_values_of_a_foreign_column() {
+    let mut world = exchanging(false, "BIGINT");
+    assert!(world.on_target(&set_c("t", 2, 7)));
+    let stop = world.settle(true).unwrap_or_else(|| panic!("{}", world.history()));
+    assert!(stop.text.contains("column `c`"), "{}", stop.text);
+    assert_eq!(world.target_tables()["t"].rows[0]["c"], 7);
+    world.follow(&stop);
+    assert!(world.settle(true).is_none());
+    assert_eq!(world.target_tables()["t"].rows, []);
+}
+
+#[test]
 fn crash_does_not_approve_the_resync_that_replaces_a_refused_exchange() {
     let mut world = exchanging(true, "BIGINT");
     let stop = world.settle(true).unwrap_or_else(|| panic!("{}", world.history()));

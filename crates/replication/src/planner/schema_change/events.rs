@@ -146,7 +146,7 @@ fn earlier_attempt(draft: &Draft<'_>, progress: &Progress, ddl: &Ddl) -> Planned
 
 fn unknown_outcome(statement: &PlannedStatement<'_>) -> Diagnostic {
     let note = match statement.settings.role {
-        TargetRole::Active => "Set sql_log_bin = 0 for it, or it flows back.",
+        TargetRole::Active => "Use sql_log_bin = 0.",
         _ => "",
     };
     let fix = Action::manual("look at the values on the target, and run the statement there only if they have not moved");
@@ -156,7 +156,7 @@ fn unknown_outcome(statement: &PlannedStatement<'_>) -> Diagnostic {
             statement.ddl.excerpt()
         ),
         "a table that shows whether the statement has run, because it must not run twice",
-        fix.then(Remedy::Approve).note(note),
+        fix.note(note),
     )
 }
 

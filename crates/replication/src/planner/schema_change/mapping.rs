@@ -8,6 +8,7 @@ use peer_schema::table::{MappedColumn, SourceTable};
 
 use crate::planner::plan::Planned;
 use crate::planner::schema_change::statement::PlannedStatement;
+use crate::redactable;
 
 /// Returns the table's definition after a skipped statement. The target is unchanged, and rows include only the columns that
 /// both sides have.
@@ -15,9 +16,8 @@ pub(super) fn skipped(statement: &PlannedStatement<'_>, before: &SourceTable, af
     let intent = &statement.ddl.intent;
     let impossible = |found: String| {
         let expected = "a change that can be skipped: added or dropped columns, indexes, constraints, options";
-        statement
-            .refused(&format!("the policy skips the statement, but {found}"), expected)
-            .into()
+        let found = redactable!("`{}`: the policy skips the statement, but {found}", statement.ddl.excerpt());
+        statement.not_replicable(found, expected, statement.stop_skipping()).into()
     };
     if intent.removes_rows()
         || before.definition.partitioning != after.definition.partitioning

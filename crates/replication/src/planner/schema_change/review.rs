@@ -17,6 +17,7 @@ use crate::planner::schema_change::alter::{self, AlteredTable};
 use crate::planner::schema_change::row_risks::{discarded_by_resync, react};
 use crate::planner::schema_change::statement::PlannedStatement;
 use crate::planner::schema_change::target_change::TargetChange;
+use crate::planner::writers;
 use crate::redactable;
 use crate::stream::{DdlKind, DdlStep, ExistingRowsAction};
 
@@ -79,6 +80,9 @@ pub(super) fn review(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, ta
         }
     }
     objections.push(resync_objection(statement, review.exchange));
+    if statement.applies() && review.exchange == Exchange::Impossible {
+        objections.push(exchange_objection(draft, statement)?);
+    }
     if statement.applies() && !statement.is_renamed {
         objections.push(departure_objection(statement, review.altered.as_ref()));
     }
@@ -196,6 +200,39 @@ fn resync_objection(statement: &PlannedStatement<'_>, exchange: Exchange) -> Opt
         let reason = format!("table {} must be resynchronized", table.name);
         Some(statement.objection(&reason, discarded_by_resync(statement, table)?))
     })
+}
+
+/// Returns the objection to resynchronizing the tables of an exchange, which would have moved their foreign columns with the rows.
+fn exchange_objection(draft: &Draft<'_>, statement: &PlannedStatement<'_>) -> Planned<Option<Diagnostic>> {
+    let exchanges = statement
+        .ddl
+        .steps
+        .iter()
+        .filter(|step| matches!(step, DdlStep::Exchange { .. }));
+    let mut losses = Vec::new();
+    for table in exchanges
+        .flat_map(DdlStep::tables)
+        .filter_map(|name| statement.outcome.table(name))
+    {
+        let current = draft.definition(table.target_name())?.unwrap_or_default();
+        let foreign = ForeignParts::new(table, &current, &[&statement.target_definition(table)]);
+        let others = statement.other_writers(draft, table)?;
+        for column in foreign.stored_columns(&current).filter_map(|name| current.column(name)) {
+            let is_replicated = others.iter().any(|other| other.accounts_for(&column.name));
+            if !is_replicated && !table.state.is_staged && writers::has_written_values(draft, table, &current, column)? {
+                losses.push(Some(format!(
+                    "the values of column `{}` in {}",
+                    column.name,
+                    table.target_name()
+                )));
+            }
+        }
+    }
+    Ok(objection_to(
+        statement,
+        "the target cannot exchange the partition, and resynchronizes both tables",
+        losses,
+    ))
 }
 
 /// Returns the objection to a skipped statement whose table is about to be replaced by a new copy, which shows the statement's effect.

@@ -223,10 +223,16 @@ impl<'a> PlannedStatement<'a> {
                 self.ddl.excerpt()
             ),
             format!("{kind} that leaves the rows unchanged"),
-            Action::edit_job(format!(
-                "set {kind} = \"apply\" in `on_ddl`, and remove it from `filter.skip`"
-            )),
+            self.stop_skipping(),
         )
+    }
+
+    /// Returns the fix for a statement that cannot be skipped.
+    pub(super) fn stop_skipping(&self) -> Action {
+        let kind = self.ddl.kind.as_str();
+        Action::edit_job(format!(
+            "set {kind} = \"apply\" in `on_ddl`, and remove it from `filter.skip`"
+        ))
     }
 
     /// Returns the error raised when a new table's name is already taken by a non-empty table on the target.

@@ -458,6 +458,8 @@ impl Sequence<'_> {
         } else if stop.text.contains("set existing_table = \"sync\"") {
             self.setup.syncs_existing_tables = true;
             self.testbed.submit(&self.setup);
+        } else if stop.text.contains("only if they have not moved") {
+            // In a sequence, only the statement itself can have changed a checksum.
         } else if stop.sql.is_empty() && stop.remedy.is_none() {
             return Err(format!("the operator cannot follow the fix: {}", stop.text));
         }
