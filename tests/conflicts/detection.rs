@@ -1,6 +1,8 @@
 //! Rows of the target that do not fit, at the target's own seam: found, decided, recorded, once (docs/algorithms/fenced-commit.md#counts).
 
-use peer_flow::sink::Sink;
+use std::sync::Arc;
+
+use peer_flow::sink::{Sink, SinkMeter};
 use peer_mysql::error::Error;
 use peer_mysql::session::Session;
 use peer_mysql::sink::Target;
@@ -174,9 +176,16 @@ async fn conflict_in_a_large_group_commits_the_earlier_transactions() {
     let mut transactions: Vec<Vec<Change>> = (100..1100).map(|id| vec![insert(id, 1)]).collect();
     transactions[700].push(delete(77, 1));
     let group = group(&tables, 12, transactions.clone());
+    let meter = Arc::new(SinkMeter::default());
+    target.committer().set_meter(Arc::clone(&meter));
+    let before = target.progress().seq;
     let error = target.apply_group(&group).await.map_err(failure).expect_err("a conflict");
     assert_eq!(mismatch(&error).1, "(77)");
     assert_eq!(target.progress().executed, gtids("1-711"));
+    let commits = target.progress().seq.0 - before.0;
+    assert!(commits <= 10, "{commits} commits");
+    let reported = meter.status().totals;
+    assert_eq!((reported.transactions, reported.rows, reported.groups), (700, 700, commits));
     let rows = fixture.rows().await;
     assert!(rows.contains_key(&799) && !rows.contains_key(&800), "{} rows", rows.len());
     target.tables().set_policy(policy(OnConflict::TargetWins, RowCheck::Key));

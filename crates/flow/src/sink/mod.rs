@@ -239,7 +239,7 @@ impl SinkReporter {
         self.answers.send_modify(|answers| answers.push(answer));
     }
 
-    pub fn meter(&self) -> &SinkMeter {
+    pub fn meter(&self) -> &Arc<SinkMeter> {
         &self.meter
     }
 

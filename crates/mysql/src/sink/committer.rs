@@ -4,15 +4,18 @@
 //! After an error with `is_connection_gone`, or a cancelled call, the committer must not be used again. The job is then acquired
 //! again, and progress shows what was committed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
+use peer_flow::sink::SinkMeter;
 use peer_replication::ids::Seq;
 use peer_replication::job::skip::Skips;
 use peer_schema::sql::name::TableName;
 use tokio::time::Instant;
 
 use crate::error::Error;
+use crate::sink::commit_report::CommitReport;
 use crate::sink::committed_progress::{CommittedProgress, NextProgress};
 use crate::sink::owner::Owner;
 use crate::sink::ownership::conflict_store::RecordedConflicts;
@@ -50,6 +53,7 @@ pub struct Committer {
     progress: CommittedProgress,
     /// When `keep_alive` last sent a heartbeat.
     heartbeat_at: Instant,
+    meter: Arc<SinkMeter>,
 }
 
 impl Committer {
@@ -59,6 +63,7 @@ impl Committer {
             session: None,
             progress,
             heartbeat_at: Instant::now(),
+            meter: Arc::default(),
         }
     }
 
@@ -136,6 +141,17 @@ impl Committer {
 
     pub fn set_skips(&mut self, skips: Skips) {
         self.progress.set_skips(skips);
+    }
+
+    pub fn set_meter(&mut self, meter: Arc<SinkMeter>) {
+        self.meter = meter;
+    }
+
+    pub(super) fn report(&self) -> CommitReport<'_> {
+        CommitReport {
+            meter: &self.meter,
+            progress: &self.progress,
+        }
     }
 
     /// Sends a heartbeat if one is due. Called during long-running work, when the applier cannot run its periodic maintenance.

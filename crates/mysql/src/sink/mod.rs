@@ -5,6 +5,7 @@
 //! written: statements, row events, schema changes, indexes and conflict records.
 
 mod applier;
+mod commit_report;
 mod committed_progress;
 mod committer;
 pub(crate) mod conflicts;

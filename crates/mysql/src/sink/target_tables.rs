@@ -556,7 +556,7 @@ impl TargetTables {
         &self.folding
     }
 
-    /// Folds one transaction of a group that had a conflict.
+    /// Folds some transactions of a group that had a conflict.
     pub(crate) fn fold(&self, parts: &[TxnPart]) -> Result<Group, Error> {
         let mut grouper = Grouper::new(ANY_SIZE);
         for (id, table) in self.folding.in_order() {

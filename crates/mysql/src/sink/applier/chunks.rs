@@ -41,11 +41,11 @@ pub(super) async fn apply(
     pipeline.complete_all().await?;
     // Empty transactions are committed before the chunk; `CommitQueue::apply_serially` explains why.
     pipeline.commit_empty().await?;
-    let seq = pipeline.target().apply_chunk(&chunk).await?;
+    pipeline.target().apply_chunk(&chunk).await?;
     if ends_staging {
         swap_staged_tables(pipeline).await?;
     }
-    pipeline.report_chunk(seq.max(pipeline.progress().seq), &chunk);
+    pipeline.report_chunk(&chunk);
     pipeline.grant_credit();
     Ok(())
 }
@@ -110,7 +110,7 @@ pub(super) async fn resync(
         StepContent::Summary(_) | StepContent::Listing { .. } => 0,
     };
     pipeline.report_copy(step.chunk.table);
-    pipeline.report_commit(pipeline.progress().seq, &TransactionSet::default(), 0, written, None);
+    pipeline.report_commit(&TransactionSet::default(), 0, written, None);
     Ok(())
 }
 
@@ -119,13 +119,13 @@ pub(super) async fn reset(pipeline: &mut ApplyPipeline<'_>, id: SchemaId) -> Res
     pipeline.target().conflict_state().stale().forget(id);
     let at = pipeline.target().committer().committed().copy_at(id)?;
     let was_compared = pipeline.progress().copy[at].is_compared();
-    let seq = pipeline.target().restart_copy(id).await?;
+    pipeline.target().restart_copy(id).await?;
     if !was_compared && pipeline.target().committer().committed().resyncing(id).is_some() {
         // The source task learns from the next subscription that it must send digests.
         pipeline.target().conflict_state().stale().invalidate();
     }
     pipeline.report_copy(id);
-    pipeline.report_commit(seq, &TransactionSet::default(), 0, 0, None);
+    pipeline.report_commit(&TransactionSet::default(), 0, 0, None);
     Ok(())
 }
 

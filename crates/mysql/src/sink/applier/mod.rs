@@ -253,7 +253,7 @@ impl<'a> Applier<'a> {
         let meter = self.pipeline.meter();
         // Report progress while creating the tables. A job may have thousands of tables, and would otherwise look stalled during
         // this step.
-        let seq = {
+        let started = {
             let scope = Some(Box::new(self.pipeline.job().spec.scope()));
             let mut starting = std::pin::pin!(self.pipeline.target().start(Progress { tables, scope, ..first }, copy));
             loop {
@@ -265,7 +265,7 @@ impl<'a> Applier<'a> {
             }
         };
         meter.set_activity(None);
-        let seq = seq?;
+        started?;
         if !self.needs_clearing() {
             self.pipeline.find_row_event_tables().await?;
         }
@@ -274,7 +274,7 @@ impl<'a> Applier<'a> {
         meter.set_first_source(&first.source_uuid);
         meter.started(first.executed.gtids(), &first.copy);
         self.pipeline.report_scope();
-        self.pipeline.report_commit(seq, &TransactionSet::default(), 0, 0, None);
+        self.pipeline.report_commit(&TransactionSet::default(), 0, 0, None);
         Ok(())
     }
 }

@@ -1,12 +1,14 @@
 //! The work that has been received but is not committed yet: the open group, empty transactions, and the commits in flight.
 //!
-//! The pipeline commits that work in source order, reports each commit, and returns flow-control credit.
+//! The pipeline commits that work in source order, and returns flow-control credit. `writer` reports the commits of groups, and the
+//! pipeline all others.
+
+use std::sync::Arc;
 
 use peer_flow::byte_channel::SizedItem;
 use peer_flow::error::FlowError;
-use peer_flow::sink::{ApplyJob, Committed, ItemReceiver, ReceivedItem, Sink, SinkMeter, SinkReporter};
+use peer_flow::sink::{ApplyJob, ItemReceiver, ReceivedItem, Sink, SinkMeter, SinkReporter};
 use peer_replication::apply::{ChangeTally, Group, Grouper};
-use peer_replication::ids::Seq;
 use peer_replication::job::Risk;
 use peer_replication::scope::detached_keys;
 use peer_replication::stream::{BinlogPosition, Chunk, CopyRow, Progress, TransactionSet, TxnPart};
@@ -55,6 +57,7 @@ impl<'a> ApplyPipeline<'a> {
         }
         target.tables().accept_other_values(job.spec.accepts(Risk::GeneratedValues));
         target.committer().set_skips(job.skips.clone());
+        target.committer().set_meter(Arc::clone(report.meter()));
         target.conflict_state().set_resolve_request(job.resolve_request.clone());
         target.conflict_state().set_reverse_position(None);
         Self {
@@ -251,8 +254,8 @@ impl<'a> ApplyPipeline<'a> {
         }
         if let Some(group) = self.take_group() {
             Box::pin(self.read_local_writes()).await?;
-            let seq = Box::pin(self.target.apply_group(&group)).await?;
-            self.report_group(seq, &group, group.changes);
+            Box::pin(self.target.apply_group(&group)).await?;
+            self.maintenance.committed();
             self.grant_credit();
         }
         Ok(())
@@ -280,7 +283,8 @@ impl<'a> ApplyPipeline<'a> {
 
     /// Defers a group that has no rows to write until a later commit.
     pub(super) fn defer_empty(&mut self, group: Group) {
-        self.report.meter().record_empty(count(group.transactions), &group.added);
+        let transactions = usize::try_from(group.transactions).unwrap_or(usize::MAX);
+        self.report.meter().record_empty(transactions, &group.added);
         self.count_changes(&group.tally);
         self.empty.add(group);
         self.grant_credit();
@@ -289,8 +293,8 @@ impl<'a> ApplyPipeline<'a> {
     /// Commits the progress of empty transactions. Nothing may be in flight.
     pub(super) async fn commit_empty(&mut self) -> Result<(), StreamHalt> {
         if let Some(group) = self.empty.take() {
-            let seq = Box::pin(self.target.apply_group(&group)).await?;
-            self.report_commit(seq, &TransactionSet::default(), 0, 0, Some(&group.position));
+            Box::pin(self.target.apply_group(&group)).await?;
+            self.maintenance.committed();
             self.grant_credit();
         }
         Ok(())
@@ -313,12 +317,12 @@ impl<'a> ApplyPipeline<'a> {
         Ok(())
     }
 
-    /// Reports the submitted groups and chunks that the target has finished committing.
+    /// Handles the submitted groups and chunks that the target has finished committing.
     pub(super) async fn completed(&mut self) -> Result<(), StreamHalt> {
         for completed in Box::pin(self.target.completed()).await? {
             match &completed.work {
-                Work::Group(group) => self.report_group(completed.seq, group, group.changes),
-                Work::Chunks(chunks, _) => chunks.iter().for_each(|chunk| self.report_chunk(completed.seq, chunk)),
+                Work::Group(_) => self.maintenance.committed(),
+                Work::Chunks(chunks, _) => chunks.iter().for_each(|chunk| self.report_chunk(chunk)),
             }
             self.grant_credit();
         }
@@ -363,15 +367,15 @@ impl<'a> ApplyPipeline<'a> {
         self.report.meter().count_changes(tally, &self.target.progress().tables);
     }
 
-    pub(super) fn report_group(&mut self, seq: Seq, group: &Group, rows: u64) {
-        self.report.meter().written(group, self.grouper.tables());
-        self.count_changes(&group.tally);
-        self.report_commit(seq, &group.added, count(group.transactions), rows, Some(&group.position));
+    /// Reports the commit of a large transaction with that many rows.
+    pub(super) fn report_last_part(&mut self, last: &Group, rows: u64) {
+        self.target.committer_ref().report().group(last, rows, self.grouper.tables());
+        self.maintenance.committed();
     }
 
-    pub(super) fn report_chunk(&mut self, seq: Seq, chunk: &Chunk) {
+    pub(super) fn report_chunk(&mut self, chunk: &Chunk) {
         self.report_copy(chunk.table);
-        self.report_commit(seq, &TransactionSet::default(), 0, chunk.rows.len() as u64, None);
+        self.report_commit(&TransactionSet::default(), 0, chunk.rows.len() as u64, None);
     }
 
     pub(super) fn report_copy(&self, id: SchemaId) {
@@ -386,31 +390,21 @@ impl<'a> ApplyPipeline<'a> {
     pub(super) fn report_indexed(&mut self, table: Option<CopyRow>) {
         if let Some(row) = table {
             self.report.meter().copied(&row);
-            self.report_commit(self.target.progress().seq, &TransactionSet::default(), 0, 0, None);
+            self.report_commit(&TransactionSet::default(), 0, 0, None);
         }
     }
 
     pub(super) fn report_commit(
         &mut self,
-        seq: Seq,
         added: &TransactionSet,
         transactions: usize,
         rows: u64,
         position: Option<&BinlogPosition>,
     ) {
-        self.report.meter().conflicts(self.target.conflicts());
-        self.report.meter().committed(Committed {
-            seq,
-            added,
-            durable: &self.target.progress().executed,
-            transactions,
-            rows,
-            position,
-        });
+        self.target
+            .committer_ref()
+            .report()
+            .commit(added, transactions, rows, position);
         self.maintenance.committed();
     }
-}
-
-fn count(transactions: u64) -> usize {
-    usize::try_from(transactions).unwrap_or(usize::MAX)
 }

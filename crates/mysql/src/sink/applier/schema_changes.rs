@@ -63,13 +63,7 @@ pub(super) async fn change_schema(
     }
     pipeline.meter().started(&added, &pipeline.progress().copy);
     let position = pipeline.progress().position.clone();
-    pipeline.report_commit(
-        pipeline.progress().seq,
-        &added,
-        usize::from(!ddl.has_rows()),
-        0,
-        Some(&position),
-    );
+    pipeline.report_commit(&added, usize::from(!ddl.has_rows()), 0, Some(&position));
     if !stop.is_cancelled() {
         pipeline.report().resume(Resumption::new(pipeline.progress(), tables));
     }
@@ -124,13 +118,13 @@ pub(super) async fn change_scope(pipeline: &mut ApplyPipeline<'_>, change: &Scop
     build_indexes(pipeline, &is_needed).await?;
     pipeline.meter().set_activity(Some("preparing the tables".into()));
     let restarts = pipeline.job().restarts;
-    let seq = pipeline.target().change_scope(change, restarts).await?;
+    pipeline.target().change_scope(change, restarts).await?;
     pipeline.meter().set_activity(None);
     pipeline
         .meter()
         .started(&TransactionSet::default(), &pipeline.progress().copy);
     pipeline.report_scope();
-    pipeline.report_commit(seq, &TransactionSet::default(), 0, 0, None);
+    pipeline.report_commit(&TransactionSet::default(), 0, 0, None);
     Ok(())
 }
 

@@ -150,10 +150,10 @@ impl IncomingTransaction<'_, '_> {
                 self.pipeline.empty().join(&mut last);
                 rows += last.changes;
                 let last = Arc::new(last);
-                let seq = self.pipeline.target().large().commit(Arc::clone(&last)).await?;
+                self.pipeline.target().large().commit(Arc::clone(&last)).await?;
                 meter.set_large_transaction(None);
                 self.pipeline.count_changes(&earlier_parts);
-                self.pipeline.report_group(seq, &last, rows);
+                self.pipeline.report_last_part(&last, rows);
                 self.pipeline.grant_credit();
                 return Ok(());
             }

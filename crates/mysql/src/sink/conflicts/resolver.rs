@@ -1,7 +1,7 @@
 //! Resolves conflicts by applying a transaction in ever smaller batches until the conflicting rows are isolated.
 //!
-//! `writer` calls this after a wrong row count or a rejected row, when the failed attempt has been rolled back. Each
-//! source transaction is committed separately, and the policy resolves its conflicts. The resolution, its record and progress are
+//! `writer` calls this after a wrong row count or a rejected row, when the failed attempt has been rolled back. The
+//! failed source transaction is committed separately, and the policy resolves its conflicts. The resolution, its record and progress are
 //! committed together. If the policy is to pause, only the record is committed, and the job pauses with the conflict as its
 //! error.
 

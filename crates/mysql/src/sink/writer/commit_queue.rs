@@ -328,6 +328,9 @@ impl CommitQueue {
             Work::Chunks(..) => {}
         }
         let seq = writer.committer.confirm(ticket.next);
+        if let Work::Group(group) = &work {
+            writer.report(group);
+        }
         let completion = Completion {
             weight: ticket.weight,
             commit_time,

@@ -2,7 +2,7 @@
 //!
 //! The serial writer also applies the work that `commit_queue` could not commit. It hands rows that fail to the conflict resolver.
 
-use peer_replication::apply::Group;
+use peer_replication::apply::{Bisector, Group};
 use peer_replication::ids::Seq;
 use peer_replication::stream::{Chunk, TxnPart};
 use peer_schema::row::{Change, Row};
@@ -42,10 +42,13 @@ impl<'a> TransactionWriter<'a> {
         }
     }
 
+    /// Commits and reports a group, in several pieces if it fails as a whole.
     pub(crate) async fn apply_group(&mut self, group: &Group) -> Result<Seq, WriteHalt> {
         if group.changes == 0 && group.tables.is_empty() {
             let next = self.committer.committed().after(group);
-            return Ok(Box::pin(self.committer.commit_position(next, group.commit_us)).await?);
+            let seq = Box::pin(self.committer.commit_position(next, group.commit_us)).await?;
+            self.report(group);
+            return Ok(seq);
         }
         self.table_manager().prepare_row_events().await?;
         let statements = self
@@ -53,7 +56,10 @@ impl<'a> TransactionWriter<'a> {
             .statements(group, GROUP_ROWS_MIN, self.committer.limits().await?)?;
         let next = self.committer.committed().after(group);
         match self.resolver().try_commit_group(group, &statements, next).await {
-            Ok(seq) => Ok(seq),
+            Ok(seq) => {
+                self.report(group);
+                Ok(seq)
+            }
             // The target logs whole rows, so the size of a group there is unknown until it commits.
             Err(GroupFailure::Other(error)) if error.is_refused_by_group() => {
                 if group.parts.iter().all(|part| part.gtid == group.parts[0].gtid) {
@@ -66,9 +72,12 @@ impl<'a> TransactionWriter<'a> {
             }
             Err(failure) => {
                 let is_of_events = matches!(failure, GroupFailure::Statement { at, error: Some(_), .. } if statements.get(at).is_some_and(is_row_event));
-                let conflicts = self.committer.committed().conflicts().last;
+                let progress = self.committer.committed();
+                // A stale row also makes an event fail, and is corrected without a conflict.
+                let has_stale_rows = group.tables.iter().any(|effect| progress.resyncing(effect.table).is_some());
+                let conflicts = progress.conflicts().last;
                 let seq = self.replay(group).await?;
-                if is_of_events && self.committer.committed().conflicts().last == conflicts {
+                if is_of_events && !has_stale_rows && self.committer.committed().conflicts().last == conflicts {
                     self.tables.on_row_events_refused(self.committer.owner());
                 }
                 Ok(seq)
@@ -102,28 +111,48 @@ impl<'a> TransactionWriter<'a> {
         }
     }
 
-    /// Commits the transactions of a failed group separately.
+    /// Commits the transactions of a failed group in pieces, so that each one that fails is resolved alone.
     async fn replay(&mut self, group: &Group) -> Result<Seq, WriteHalt> {
         let transactions: Vec<&[TxnPart]> = group.parts.chunk_by(|a, b| a.gtid == b.gtid).collect();
         let empty = group.empty_transactions();
-        for parts in &transactions {
-            let mut one = self.tables.fold(parts)?;
-            one.added.union(&empty);
-            self.replay_one(&one, transactions.len() == 1).await?;
+        // Applications write on the target of a two-way job, and a larger piece would hold more of the locks that they need.
+        let piece_max = if self.conflicts.is_paired() { 1 } else { usize::MAX };
+        for run in transactions.chunks(piece_max) {
+            let mut stride = Bisector::over(0..run.len());
+            while let Some(batch) = stride.batch() {
+                self.committer.keep_alive()?;
+                let batch = &run[batch];
+                let mut piece = self.tables.fold(&batch.concat())?;
+                piece.added.union(&empty);
+                if batch.len() < transactions.len() && self.try_piece(&piece).await? {
+                    stride.succeeded();
+                } else {
+                    stride.failed();
+                    if batch.len() > 1 {
+                        continue;
+                    }
+                    self.resolve(&piece).await?;
+                }
+                self.report(&piece);
+            }
         }
         Ok(self.committer.committed().get().seq)
     }
 
-    async fn replay_one(&mut self, one: &Group, is_known_to_fail: bool) -> Result<(), WriteHalt> {
-        if !is_known_to_fail {
-            let statements = self.tables.statements(one, PREFER_SQL, self.committer.limits().await?)?;
-            let next = self.committer.committed().after(one);
-            match self.resolver().try_commit_group(one, &statements, next).await {
-                Ok(_) => return Ok(()),
-                Err(failure) if is_row_error(&failure) => {}
-                Err(failure) => return Err(self.committer.owner().explain(failure, &statements).await),
-            }
+    /// Returns false if the piece was rolled back because of a row, or because of a size that can still be reduced.
+    async fn try_piece(&mut self, piece: &Group) -> Result<bool, WriteHalt> {
+        let statements = self.tables.statements(piece, PREFER_SQL, self.committer.limits().await?)?;
+        let next = self.committer.committed().after(piece);
+        match self.resolver().try_commit_group(piece, &statements, next).await {
+            Ok(_) => Ok(true),
+            Err(GroupFailure::Other(error)) if error.is_refused_by_group() && piece.transactions > 1 => Ok(false),
+            Err(failure) if is_row_error(&failure) => Ok(false),
+            Err(failure) => Err(self.committer.owner().explain(failure, &statements).await),
         }
+    }
+
+    /// Commits one transaction that is known to fail.
+    async fn resolve(&mut self, one: &Group) -> Result<(), WriteHalt> {
         let Some(last) = one.parts.last() else {
             return Err(self
                 .committer
@@ -142,6 +171,10 @@ impl<'a> TransactionWriter<'a> {
             .apply_row_by_row(ReplayedRows::Streamed(one), transaction, next, one.commit_us)
             .await;
         seq.map(drop).map_err(|halt| halt.in_transaction(&gtid))
+    }
+
+    fn report(&self, group: &Group) {
+        self.committer.report().group(group, group.changes, self.tables.folding());
     }
 
     fn table_manager(&mut self) -> TableManager<'_> {
