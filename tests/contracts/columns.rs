@@ -46,6 +46,19 @@ fn p1_required_column_of_a_skipped_statement_is_adopted_only_with_its_implicit_d
 
 #[test]
 #[ignore = "needs MySQL"]
+fn p15_value_that_only_the_collation_equates_with_the_default_counts_as_written() {
+    let mut cluster = cluster_with("collated", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], "");
+    cluster.job.sink = "on_ddl = { alter-table = \"skip\" }\n".into();
+    cluster.start_job();
+    let addition = "ALTER TABLE {}.t ADD own CHAR(1) DEFAULT 'x', ADD unused CHAR(1) DEFAULT 'x'";
+    cluster.on_target(&[addition, "UPDATE {}.t SET own = 'X'"]);
+    cluster.on_source(&[addition, "UPDATE {}.t SET v = 'b', own = 'y', unused = 'y'"]);
+    assert_rows(&cluster, "1b");
+    assert_eq!(values(&cluster, "own, unused"), "X/y");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn p1_statement_that_replaces_nulls_cannot_be_skipped() {
     let mut cluster = cluster_with("nonulls", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', NULL)"], "");
     cluster.job.sink = "on_ddl = { alter-table = \"skip\" }\n".into();

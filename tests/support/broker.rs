@@ -165,8 +165,14 @@ impl Broker {
 
 /// Runs `scripts/kafka` and returns what it prints.
 pub fn script(arguments: impl Iterator<Item = impl AsRef<OsStr>>) -> String {
-    let mut command = Command::new(guard::script("kafka"));
-    let output = command.args(arguments).output().unwrap();
+    // Linux divides the processor between sessions. In the session of all tests and peers, Kafka's tools miss their own deadlines.
+    let mut command = Command::new("setsid");
+    let output = command
+        .arg("--wait")
+        .arg(guard::script("kafka"))
+        .args(arguments)
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
 }

@@ -16,8 +16,18 @@ pub(super) struct CommitReport<'a> {
 impl CommitReport<'_> {
     /// `rows` exceeds the group's changes if the group is the last part of a large transaction.
     pub(super) fn group(self, group: &Group, rows: u64, tables: &GroupTables) {
+        self.changes(group, tables);
+        self.transactions(group, rows);
+    }
+
+    /// Reports only what a group has done to each table.
+    pub(super) fn changes(self, group: &Group, tables: &GroupTables) {
         self.meter.written(group, tables);
         self.meter.count_changes(&group.tally, &self.progress.get().tables);
+    }
+
+    /// Reports only how far a group has advanced the job.
+    pub(super) fn transactions(self, group: &Group, rows: u64) {
         let transactions = usize::try_from(group.transactions).unwrap_or(usize::MAX);
         self.commit(&group.added, transactions, rows, Some(&group.position));
     }

@@ -83,7 +83,8 @@ impl RowSet {
                 let column = quote::identifier(column);
                 let value = match filler {
                     Filler::Null => "NULL".to_owned(),
-                    Filler::Default => format!("DEFAULT({column})"),
+                    // The collation may regard another text as equal to the default.
+                    Filler::Default => return format!("(CAST({column} AS BINARY) <=> CAST(DEFAULT({column}) AS BINARY))"),
                     Filler::Implicit(sql) => sql.clone(),
                     Filler::Common { table, rows } => {
                         format!(

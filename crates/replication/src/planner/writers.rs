@@ -320,30 +320,45 @@ pub(super) fn has_written_values(
     current: &TableDefinition,
     column: &ColumnDefinition,
 ) -> Planned<bool> {
+    if column.generated.is_some() {
+        return Ok(false);
+    }
     let rows = own_rows(table, current).unwrap_or(RowSet::All);
     // An earlier owner may have added the column, and crashed before its commit. All rows then have the same default.
-    let common = || Filler::Common {
+    let filler = constant_filler(current, column).unwrap_or_else(|| Filler::Common {
         table: table.target_name().clone(),
         rows: Box::new(rows.clone()),
-    };
-    let filler = match column.default {
-        _ if column.generated.is_some() => return Ok(false),
-        Some(ColumnDefault::Literal(_)) => Filler::Default,
-        Some(ColumnDefault::Clock) => common(),
-        // Compared with a JSON document, the literal would be a string.
-        None if !column.is_nullable && column.data_type == DataType::Json && !current.server.is_mariadb() => {
-            Filler::Implicit("CAST('null' AS JSON)".into())
-        }
-        None if !column.is_nullable && column.data_type == DataType::Json => common(),
-        None if !column.is_nullable => {
-            let implicit = column.omissible(current.server.family).default_sql();
-            implicit.map_or_else(common, Filler::Implicit)
-        }
-        _ => Filler::Null,
-    };
+    });
     let unwritten = RowSet::Unwritten {
         column: column.name.clone(),
         filler,
     };
     draft.has_rows(table.target_name(), rows.and(unwritten.complement()))
+}
+
+/// Whether one of the job's rows may get another value in this stored column if it is inserted again.
+pub(super) fn has_irreplaceable_values(
+    draft: &Draft<'_>,
+    table: &SourceTable,
+    current: &TableDefinition,
+    column: &ColumnDefinition,
+) -> Planned<bool> {
+    match constant_filler(current, column) {
+        Some(_) => has_written_values(draft, table, current, column),
+        None => draft.has_rows(table.target_name(), own_rows(table, current).unwrap_or(RowSet::All)),
+    }
+}
+
+/// Returns the value that a row gets if nothing is written to the column; `None` if that value varies or is unknown.
+fn constant_filler(current: &TableDefinition, column: &ColumnDefinition) -> Option<Filler> {
+    match column.default {
+        Some(ColumnDefault::Literal(_)) => Some(Filler::Default),
+        Some(ColumnDefault::Clock) => None,
+        // Compared with a JSON document, the literal would be a string.
+        None if !column.is_nullable && column.data_type == DataType::Json => {
+            (!current.server.is_mariadb()).then(|| Filler::Implicit("CAST('null' AS JSON)".into()))
+        }
+        None if !column.is_nullable => column.omissible(current.server.family).default_sql().map(Filler::Implicit),
+        _ => Some(Filler::Null),
+    }
 }

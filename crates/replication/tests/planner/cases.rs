@@ -91,21 +91,42 @@ fn later_shard_adopts_a_column_that_an_earlier_one_has_filled() {
 
 /// Lets the source exchange row 2 of `t` into `x`. On the target, `t` has an INT column of its own, and `x` has one of this type.
 fn exchanging(is_two_way: bool, own_type: &str) -> World {
-    let mut world = World::new(Crashes::AfterEachStep);
-    let columns = "(id INT NOT NULL, PRIMARY KEY (id))";
-    let partitions = "PARTITION BY LIST (id MOD 2) (PARTITION even VALUES IN (0), PARTITION odd VALUES IN (1))";
-    assert!(world.on_source(&ddl(&format!("CREATE TABLE t {columns} {partitions}"))));
-    assert!(world.on_source(&ddl(&format!("CREATE TABLE x {columns}"))));
-    assert!(world.on_source(&Statement::Insert("t".into(), Row::from([("id".into(), 2)]))));
-    world.submit(&Setup {
+    let setup = Setup {
         is_two_way,
         ..Setup::all().remove(0)
-    });
-    assert!(world.settle(true).is_none());
+    };
+    let mut world = partitioned(&setup, "(id INT NOT NULL, PRIMARY KEY (id))", "x");
     assert!(world.on_target(&ddl("ALTER TABLE t ADD c INT")));
     assert!(world.on_target(&ddl(&format!("ALTER TABLE x ADD c {own_type}"))));
-    assert!(world.on_source(&ddl("ALTER TABLE t EXCHANGE PARTITION even WITH TABLE x")));
+    assert!(world.on_source(&exchange_with("x")));
     world
+}
+
+/// Starts a job with row 2 in the partitioned table `t`. The table `plain` has the same columns.
+fn partitioned(setup: &Setup, columns: &str, plain: &str) -> World {
+    let mut world = World::new(Crashes::AfterEachStep);
+    let partitions = "PARTITION BY LIST (id MOD 2) (PARTITION even VALUES IN (0), PARTITION odd VALUES IN (1))";
+    assert!(world.on_source(&ddl(&format!("CREATE TABLE t {columns} {partitions}"))));
+    assert!(world.on_source(&ddl(&format!("CREATE TABLE {plain} {columns}"))));
+    assert!(world.on_source(&Statement::Insert("t".into(), Row::from([("id".into(), 2)]))));
+    world.submit(setup);
+    assert!(world.settle(true).is_none());
+    world
+}
+
+fn exchange_with(plain: &str) -> Statement {
+    ddl(&format!("ALTER TABLE t EXCHANGE PARTITION even WITH TABLE {plain}"))
+}
+
+/// Writes a value into the target's own column, expects a stop that names it, and approves. Returns the stop's text.
+fn approve_loss_of_c(world: &mut World) -> String {
+    assert!(world.on_target(&set_c("t", 2, 7)));
+    let stop = world.settle(true).unwrap_or_else(|| panic!("{}", world.history()));
+    assert!(stop.text.contains("column `c`"), "{}", stop.text);
+    assert_eq!(world.target_tables()["t"].rows[0]["c"], 7);
+    world.follow(&stop);
+    assert!(world.settle(true).is_none());
+    stop.text
 }
 
 #[test]
@@ -121,13 +142,40 @@ fn another_checksum_does_not_prove_an_exchange_if_others_write_to_the_table() {
 #[test]
 fn resync_in_place_of_an_exchange_asks_before_it_loses_the_values_of_a_foreign_column() {
     let mut world = exchanging(false, "BIGINT");
-    assert!(world.on_target(&set_c("t", 2, 7)));
-    let stop = world.settle(true).unwrap_or_else(|| panic!("{}", world.history()));
-    assert!(stop.text.contains("column `c`"), "{}", stop.text);
-    assert_eq!(world.target_tables()["t"].rows[0]["c"], 7);
-    world.follow(&stop);
-    assert!(world.settle(true).is_none());
+    approve_loss_of_c(&mut world);
     assert_eq!(world.target_tables()["t"].rows, []);
+}
+
+#[test]
+fn exchange_asks_about_a_foreign_column_wherever_the_other_table_is_and_whatever_the_default() {
+    for (plain, own_type) in [("elsewhere.x", "INT"), ("x", "DATETIME DEFAULT CURRENT_TIMESTAMP")] {
+        let mut world = partitioned(&Setup::all()[0], "(id INT NOT NULL, PRIMARY KEY (id))", plain);
+        assert!(world.on_target(&ddl(&format!("ALTER TABLE t ADD c {own_type}"))));
+        assert!(world.on_source(&exchange_with(plain)));
+        approve_loss_of_c(&mut world);
+        assert_eq!(world.target_tables()["t"].rows, []);
+    }
+}
+
+#[test]
+fn stop_names_every_loss_that_its_approval_covers() {
+    let archive = Setup {
+        deletes: Deletes::Skipped,
+        ..Setup::all().remove(0)
+    };
+    let mut world = partitioned(&archive, "(id INT NOT NULL)", "x");
+    assert!(world.on_target(&ddl("ALTER TABLE t ADD c INT")));
+    assert!(world.on_source(&exchange_with("x")));
+    let text = approve_loss_of_c(&mut world);
+    assert!(text.contains("the identity of changed rows"), "{text}");
+}
+
+#[test]
+fn begun_exchange_does_not_approve_a_resync_that_has_become_necessary() {
+    let mut world = exchanging(false, "INT");
+    world.run_until_crash();
+    assert!(world.on_target(&ddl("ALTER TABLE x ADD KEY own (c)")));
+    approve_loss_of_c(&mut world);
 }
 
 #[test]

@@ -122,7 +122,14 @@ impl<'a> TransactionWriter<'a> {
             while let Some(batch) = stride.batch() {
                 self.committer.keep_alive()?;
                 let batch = &run[batch];
-                let mut piece = self.tables.fold(&batch.concat())?;
+                let mut piece = match self.tables.fold(&batch.concat()) {
+                    // Changes that the whole group kept in order may contradict each other here.
+                    Err(_) if batch.len() > 1 => {
+                        stride.failed();
+                        continue;
+                    }
+                    folded => folded?,
+                };
                 piece.added.union(&empty);
                 if batch.len() < transactions.len() && self.try_piece(&piece).await? {
                     stride.succeeded();
@@ -133,9 +140,11 @@ impl<'a> TransactionWriter<'a> {
                     }
                     self.resolve(&piece).await?;
                 }
-                self.report(&piece);
+                self.committer.report().transactions(&piece, piece.changes);
             }
         }
+        // The pieces no longer show which updates were deletes on the source.
+        self.committer.report().changes(group, self.tables.folding());
         Ok(self.committer.committed().get().seq)
     }
 

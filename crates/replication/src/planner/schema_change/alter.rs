@@ -271,11 +271,7 @@ fn conclude(
         altered.copy = Some(ExistingRowsAction::Dropped);
         losses.insert(0, safeguards::discarded_by_replacement(before, &foreign, server));
     }
-    altered.objection = losses
-        .into_iter()
-        .flatten()
-        .next()
-        .map(|data| statement.objection(&reason, &data));
+    altered.objection = statement.objection_to(&reason, losses);
     draft.inform(
         &before.name,
         "the schema change requires a resynchronization of the table",

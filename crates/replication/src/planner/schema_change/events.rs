@@ -10,6 +10,7 @@ use crate::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use crate::planner::draft::{Draft, PlannerEvent};
 use crate::planner::facts::Question;
 use crate::planner::plan::{Halt, Planned, gather};
+use crate::planner::schema_change::review::Exchange;
 use crate::planner::schema_change::statement::{DdlRequest, PlannedStatement};
 use crate::planner::schema_change::{alter, effects, review};
 use crate::planner::step::{Step, TableAlteration};
@@ -32,12 +33,6 @@ impl PlannerEvent for SchemaChange<'_> {
     fn draft(&self, draft: &mut Draft<'_>) -> Planned<ProgressEdit> {
         let mut statement = PlannedStatement::new(draft.settings, self.request, self.progress, self.ddl);
         statement.attempt = earlier_attempt(draft, self.progress, self.ddl)?;
-        // A begun statement counts as approved, but the resynchronization that replaces a refused exchange may need an approval.
-        if let Attempt::Begun { before } = &statement.attempt
-            && review::is_exchange_refused(draft, &statement)
-        {
-            statement.attempt = Attempt::Refused { before: before.clone() };
-        }
         if statement.attempt.has_asked(ApprovalReason::Outcome)
             && !statement.attempt.is_approved(ApprovalReason::Outcome, self.request.restarts)
         {
@@ -55,6 +50,17 @@ impl PlannerEvent for SchemaChange<'_> {
             }
         }
         let mut review = review::review(draft, &statement, &self.progress.tables)?;
+        // A begun statement counts as approved, but the resynchronization that replaces a begun exchange has not been.
+        if let Attempt::Begun { before } = &statement.attempt
+            && review.exchange == Exchange::Impossible
+            && statement
+                .ddl
+                .steps
+                .iter()
+                .any(|step| matches!(step, DdlStep::Exchange { .. }))
+        {
+            statement.attempt = Attempt::Refused { before: before.clone() };
+        }
         if review.has_unknown_outcome {
             return pause(draft, &statement, &[ApprovalReason::Outcome], unknown_outcome(&statement));
         }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use itertools::Itertools;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{SourceTable, TargetRole};
 
@@ -79,14 +78,18 @@ pub(super) fn review(draft: &mut Draft<'_>, statement: &PlannedStatement<'_>, ta
             _ => {}
         }
     }
-    objections.push(resync_objection(statement, review.exchange));
+    objections.extend(resync_objections(statement, review.exchange));
     if statement.applies() && review.exchange == Exchange::Impossible {
         objections.push(exchange_objection(draft, statement)?);
     }
     if statement.applies() && !statement.is_renamed {
         objections.push(departure_objection(statement, review.altered.as_ref()));
     }
-    review.objection = objections.into_iter().flatten().next();
+    // One approval covers them all, so the stop must show them all.
+    review.objection = objections
+        .into_iter()
+        .flatten()
+        .reduce(|first, further| first.with_detail(redactable!("the approval also covers {}", further.found)));
     Ok(review)
 }
 
@@ -122,12 +125,7 @@ fn review_whole_tables(
         DdlKind::Truncate => "the table is empty",
         _ => "the table is gone",
     };
-    Ok(objection_to(statement, reason, losses))
-}
-
-fn objection_to(statement: &PlannedStatement<'_>, reason: &str, losses: Vec<Option<String>>) -> Option<Diagnostic> {
-    let losses: Vec<String> = losses.into_iter().flatten().unique().collect();
-    (!losses.is_empty()).then(|| statement.objection(reason, &losses.join(", and ")))
+    Ok(statement.objection_to(reason, losses))
 }
 
 fn gap_objection(draft: &Draft<'_>, statement: &PlannedStatement<'_>, tables: &[SourceTable]) -> Planned<Option<Diagnostic>> {
@@ -137,11 +135,7 @@ fn gap_objection(draft: &Draft<'_>, statement: &PlannedStatement<'_>, tables: &[
         }
         at_risk_in_gap(draft, tables, name, successor)
     }))?;
-    Ok(objection_to(
-        statement,
-        "the job cannot follow a table through the binary log",
-        losses,
-    ))
+    Ok(statement.objection_to("the job cannot follow a table through the binary log", losses))
 }
 
 /// Returns the objection to the copy of a new table that may already show a statement which `on_ddl` would not have applied.
@@ -188,18 +182,20 @@ fn departure_objection(statement: &PlannedStatement<'_>, altered: Option<&Altere
     ))
 }
 
-/// Returns the objection to the resynchronizations that take the place of a statement; `None` if they discard nothing.
-fn resync_objection(statement: &PlannedStatement<'_>, exchange: Exchange) -> Option<Diagnostic> {
+/// Returns any objection to each of the resynchronizations that take the place of a statement.
+fn resync_objections(statement: &PlannedStatement<'_>, exchange: Exchange) -> Vec<Option<Diagnostic>> {
     let is_resynced = |step: &&DdlStep| match step {
         DdlStep::Replace { by: Some(_), .. } | DdlStep::Recopy { .. } => statement.applies(),
         DdlStep::Exchange { .. } => statement.applies() && exchange == Exchange::Impossible,
         _ => false,
     };
     let names = statement.ddl.steps.iter().filter(is_resynced).flat_map(DdlStep::tables);
-    names.filter_map(|name| statement.outcome.table(name)).find_map(|table| {
+    let objection = |name| {
+        let table = statement.outcome.table(name)?;
         let reason = format!("table {} must be resynchronized", table.name);
         Some(statement.objection(&reason, discarded_by_resync(statement, table)?))
-    })
+    };
+    names.map(objection).collect()
 }
 
 /// Returns the objection to resynchronizing the tables of an exchange, which would have moved their foreign columns with the rows.
@@ -208,7 +204,7 @@ fn exchange_objection(draft: &Draft<'_>, statement: &PlannedStatement<'_>) -> Pl
         .ddl
         .steps
         .iter()
-        .filter(|step| matches!(step, DdlStep::Exchange { .. }));
+        .filter(|step| matches!(step, DdlStep::Exchange { .. } | DdlStep::Recopy { .. }));
     let mut losses = Vec::new();
     for table in exchanges
         .flat_map(DdlStep::tables)
@@ -219,7 +215,7 @@ fn exchange_objection(draft: &Draft<'_>, statement: &PlannedStatement<'_>) -> Pl
         let others = statement.other_writers(draft, table)?;
         for column in foreign.stored_columns(&current).filter_map(|name| current.column(name)) {
             let is_replicated = others.iter().any(|other| other.accounts_for(&column.name));
-            if !is_replicated && !table.state.is_staged && writers::has_written_values(draft, table, &current, column)? {
+            if !is_replicated && !table.state.is_staged && writers::has_irreplaceable_values(draft, table, &current, column)? {
                 losses.push(Some(format!(
                     "the values of column `{}` in {}",
                     column.name,
@@ -228,11 +224,7 @@ fn exchange_objection(draft: &Draft<'_>, statement: &PlannedStatement<'_>) -> Pl
             }
         }
     }
-    Ok(objection_to(
-        statement,
-        "the target cannot exchange the partition, and resynchronizes both tables",
-        losses,
-    ))
+    Ok(statement.objection_to("the target cannot exchange the partition, and resynchronizes instead", losses))
 }
 
 /// Returns the objection to a skipped statement whose table is about to be replaced by a new copy, which shows the statement's effect.
@@ -298,7 +290,7 @@ fn admits_local_writes(draft: &Draft<'_>, statement: &PlannedStatement<'_>, tabl
     Ok(draft.settings.role == TargetRole::Active || foreign.stored_columns(&current).next().is_some())
 }
 
-pub(super) fn is_exchange_refused(draft: &Draft<'_>, statement: &PlannedStatement<'_>) -> bool {
+fn is_exchange_refused(draft: &Draft<'_>, statement: &PlannedStatement<'_>) -> bool {
     let mut partitioned = statement.ddl.steps.iter().filter_map(|step| match step {
         DdlStep::Exchange { table, .. } => statement.outcome.table(table),
         _ => None,

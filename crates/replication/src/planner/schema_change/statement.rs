@@ -1,5 +1,6 @@
 //! The state that the steps of one schema change share, and the diagnostics that cite its statement.
 
+use itertools::Itertools;
 use peer_schema::definition::{TableDefinition, for_target, unportable_columns};
 use peer_schema::sql::name::{TableName, has_name};
 use peer_schema::table::SourceTable;
@@ -115,6 +116,12 @@ impl<'a> PlannedStatement<'a> {
             "a change that is known to give the same rows on both servers",
             Action::from(Remedy::Approve).note(note),
         )
+    }
+
+    /// Like `objection`, for all of these losses; `None` if there are none.
+    pub(super) fn objection_to(&self, reason: &str, losses: Vec<Option<String>>) -> Option<Diagnostic> {
+        let losses: Vec<String> = losses.into_iter().flatten().unique().collect();
+        (!losses.is_empty()).then(|| self.objection(reason, &losses.join(", and ")))
     }
 
     pub(super) fn not_replicable(&self, found: Redactable, expected: impl Into<String>, fix: Action) -> Diagnostic {

@@ -34,6 +34,12 @@ impl World {
         self.target.history.concat()
     }
 
+    /// Runs the first job up to its next crash.
+    pub fn run_until_crash(&mut self) {
+        let outcome = self.sinks[0].run(&self.source, &mut self.target, true);
+        assert!(matches!(outcome, Err(Interruption::Crash)), "{}", self.history());
+    }
+
     fn stop(&mut self, job: usize, diagnostic: &Diagnostic) -> Stop {
         let is_damage = [ErrorCode::RowConflict, ErrorCode::TargetTableMissing].contains(&diagnostic.code);
         assert!(self.has_moved_table || !is_damage, "{}", diagnostic.one_line().reveal());
