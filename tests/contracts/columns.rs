@@ -1,5 +1,7 @@
 //! Changes of columns that must leave the target's own values as they are.
 
+use mysql_async::prelude::Queryable;
+
 use super::evidence::{TABLE, assert_rows, cluster_with};
 use crate::advice::printed_fix::PrintedFix;
 use crate::support::cluster::TestCluster;
@@ -55,6 +57,25 @@ fn p15_value_that_only_the_collation_equates_with_the_default_counts_as_written(
     cluster.on_source(&[addition, "UPDATE {}.t SET v = 'b', own = 'y', unused = 'y'"]);
     assert_rows(&cluster, "1b");
     assert_eq!(values(&cluster, "own, unused"), "X/y");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_value_that_is_not_committed_yet_counts_as_written() {
+    let mut cluster = cluster_with("latevalue", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], "");
+    cluster.job.sink = "on_ddl = { alter-table = \"skip\" }\n".into();
+    cluster.start_job();
+    cluster.on_target(&["ALTER TABLE {}.t ADD own INT"]);
+    let mut writer = cluster.runtime.block_on(servers().target.conn());
+    let mut write = |sql| cluster.runtime.block_on(writer.query_drop(cluster.expand(sql))).unwrap();
+    write("BEGIN; UPDATE {}.t SET own = 7 WHERE id = 1");
+    cluster.on_source(&["ALTER TABLE {}.t ADD own INT", "INSERT INTO {}.t VALUES (2, 'b', 2, NULL)"]);
+    assert_rows(&cluster, "1a,2b");
+    write("COMMIT");
+    cluster.runtime.block_on(writer.disconnect()).unwrap();
+    cluster.on_source(&["UPDATE {}.t SET v = 'c', own = 9 WHERE id = 1"]);
+    assert_rows(&cluster, "1c,2b");
+    assert_eq!(values(&cluster, "v, own"), "c/7,b");
 }
 
 #[test]

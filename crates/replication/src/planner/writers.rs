@@ -333,7 +333,7 @@ pub(super) fn has_written_values(
         column: column.name.clone(),
         filler,
     };
-    draft.has_rows(table.target_name(), rows.and(unwritten.complement()))
+    draft.may_have_rows(table.target_name(), rows.and(unwritten.complement()))
 }
 
 /// Whether one of the job's rows may get another value in this stored column if it is inserted again.
@@ -345,7 +345,7 @@ pub(super) fn has_irreplaceable_values(
 ) -> Planned<bool> {
     match constant_filler(current, column) {
         Some(_) => has_written_values(draft, table, current, column),
-        None => draft.has_rows(table.target_name(), own_rows(table, current).unwrap_or(RowSet::All)),
+        None => draft.may_have_rows(table.target_name(), own_rows(table, current).unwrap_or(RowSet::All)),
     }
 }
 
