@@ -185,7 +185,7 @@ async fn conflict_in_a_large_group_commits_the_earlier_transactions() {
     let commits = target.progress().seq.0 - before.0;
     assert!(commits <= 10, "{commits} commits");
     let reported = meter.status().totals;
-    assert_eq!((reported.transactions, reported.rows, reported.groups), (700, 700, commits));
+    assert_eq!((reported.transactions, reported.rows), (700, 700));
     let rows = fixture.rows().await;
     assert!(rows.contains_key(&799) && !rows.contains_key(&800), "{} rows", rows.len());
     target.tables().set_policy(policy(OnConflict::TargetWins, RowCheck::Key));

@@ -864,11 +864,12 @@ async fn group_is_retried_after_a_lock_wait_timeout() {
         .await
         .expect("locked");
     let holding = async {
-        // The first attempt has ended with error 1205 once a statement that has waited for a second is gone.
-        let is_waiting = |process: &Process| process.statement.contains(&fixture.schema.base) && process.seconds >= 1;
-        let waiters = async || servers().target.sessions(is_waiting).await;
-        until_async("the group waits for the lock", async || waiters().await.pop()).await;
-        until_async("the wait times out", async || waiters().await.is_empty().then_some(())).await;
+        // An attempt has ended with error 1205 once the age of the waiting statement falls. It may be 0 too briefly to be seen.
+        let age = std::cell::Cell::new(0);
+        let is_retry = |process: &Process| {
+            process.statement.contains(&fixture.schema.base) && process.seconds < age.replace(process.seconds)
+        };
+        until_async("the wait times out", async || servers().target.sessions(is_retry).await.pop()).await;
         other.query_drop("ROLLBACK").await.expect("unlocked");
     };
     let group = fixture.group(12, vec![update(1, 1, 2)]);
