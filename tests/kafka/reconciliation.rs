@@ -258,7 +258,11 @@ fn peer1514_large_table_is_stale_until_it_is_resynchronized() {
     cluster.on_source(&["TRUNCATE {}.t", "INSERT INTO {}.t VALUES (99, 'new')"]);
     cluster.await_status("the table is stale", |status| status["problem"]["code"] == "PEER1514");
     cluster.peers.restart_all();
-    assert_eq!(cluster.await_state("streaming")["situation"], "differs");
+    // The sink reports stale topics when its stream begins, which is before it can be up to date.
+    cluster.await_status("the table is still stale", |status| {
+        assert_ne!(status["caught_up"], true, "{status:#}");
+        status["state"] == "streaming" && status["situation"] == "differs"
+    });
     let fix = PrintedFix::await_for(&cluster, "PEER1514");
     cluster.on_source(&["INSERT INTO {}.t VALUES (100, 'later')"]);
     until("new changes still arrive", || {
