@@ -50,7 +50,7 @@ async fn parallel_chunks_commit_in_order() {
     await_uncommitted_value(&fixture, 6_002, 6_002).await;
     assert!(fixture.rows().await.is_empty(), "the later chunk is executed and waits");
     blocked.query_drop("ROLLBACK").await.expect("unlocked");
-    assert_eq!(complete(&mut target).await.expect("committed"), [Seq(2), Seq(3)]);
+    assert_eq!(complete(&mut target).await.expect("committed"), (2, Seq(3)));
     assert_eq!(fixture.rows().await.len(), 6_002);
     target.close().await;
 

@@ -53,7 +53,7 @@ async fn p2_parallel_groups_commit_in_source_order() {
         "the later one has run and waits"
     );
     blocked.query_drop("ROLLBACK").await.unwrap();
-    assert_eq!(complete(&mut target).await.unwrap(), [Seq(3), Seq(4)]);
+    assert_eq!(complete(&mut target).await.unwrap(), (2, Seq(4)));
     assert_eq!(fixture.rows().await, [(1, 1), (2, 1)].into());
     assert_eq!(target.progress().executed, gtids("1-13"));
     target.release().await.unwrap();
@@ -113,7 +113,7 @@ async fn p1_only_dependent_rows_wait_for_the_previous_group() {
     submit(&mut target, group(&fixture, 14, vec![update(5, 6, 7)])).await;
     await_uncommitted_value(&fixture, 8, 8).await;
     blocked.query_drop("ROLLBACK").await.unwrap();
-    assert_eq!(complete(&mut target).await.unwrap(), [Seq(3), Seq(4), Seq(5)]);
+    assert_eq!(complete(&mut target).await.unwrap(), (3, Seq(5)));
     assert_eq!(fixture.rows().await, [(1, 1), (5, 7), (8, 8)].into());
     assert_eq!(target.conflicts(), 0);
 }
@@ -145,5 +145,5 @@ async fn idle_connections_are_closed() {
     target.maintain(true).await.unwrap();
     assert_eq!(fixture.sessions().await, 1);
     submit(&mut target, group(&fixture, 13, vec![insert(3, 1)])).await;
-    assert_eq!(complete(&mut target).await.unwrap(), [Seq(4)]);
+    assert_eq!(complete(&mut target).await.unwrap(), (1, Seq(4)));
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
+use peer_flow::sink::Sink;
 use peer_mysql::connector::{Connector, Database};
 use peer_mysql::error::Error;
 use peer_mysql::sink::start_over::WriteHalt;
@@ -190,21 +191,14 @@ pub fn failure(halt: WriteHalt) -> Error {
     }
 }
 
-/// Waits for everything that is in flight, and returns the numbers of its commits.
-pub async fn complete(target: &mut Target) -> Result<Vec<Seq>, Error> {
-    let mut seqs = Vec::new();
+/// Waits for everything that is in flight, and returns how many groups or chunks that was, with the number of the last commit.
+pub async fn complete(target: &mut Target) -> Result<(usize, Seq), Error> {
+    let mut count = 0;
     while !target.queue().is_empty() {
         target.queue_mut().ended().await;
-        seqs.extend(
-            target
-                .completed()
-                .await
-                .map_err(failure)?
-                .into_iter()
-                .map(|completed| completed.seq),
-        );
+        count += target.completed().await.map_err(failure)?.len();
     }
-    Ok(seqs)
+    Ok((count, target.progress().seq))
 }
 
 pub fn gtids(interval: &str) -> Position {

@@ -31,7 +31,7 @@ use crate::sink::target_server::TargetSpec;
 use crate::sink::target_tables::TargetTables;
 use crate::sink::writer::TransactionWriter;
 use crate::sink::writer::multipart_transaction::{MultipartState, MultipartTransaction};
-use crate::sink::writer::{CommitQueue, CompletedWork, Work};
+use crate::sink::writer::{CommitQueue, Work};
 
 #[derive(Debug)]
 pub struct Target {
@@ -244,7 +244,7 @@ impl Target {
 
     /// Returns the work that has been committed, in order. After a failure, all work in flight is reapplied serially and
     /// returned.
-    pub async fn completed(&mut self) -> Result<Vec<CompletedWork>, WriteHalt> {
+    pub async fn completed(&mut self) -> Result<Vec<Work>, WriteHalt> {
         let mut writer = TransactionWriter::new(&mut self.committer, &mut self.tables, &mut self.conflicts);
         self.queue.completed(&mut writer).await
     }

@@ -319,8 +319,8 @@ impl<'a> ApplyPipeline<'a> {
 
     /// Handles the submitted groups and chunks that the target has finished committing.
     pub(super) async fn completed(&mut self) -> Result<(), StreamHalt> {
-        for completed in Box::pin(self.target.completed()).await? {
-            match &completed.work {
+        for work in Box::pin(self.target.completed()).await? {
+            match &work {
                 Work::Group(_) => self.maintenance.committed(),
                 Work::Chunks(chunks, _) => chunks.iter().for_each(|chunk| self.report_chunk(chunk)),
             }

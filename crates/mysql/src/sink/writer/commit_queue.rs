@@ -17,7 +17,6 @@ use peer_flow::join::unwrap_join;
 use peer_replication::apply::dependencies::{self, Schedule, WriteSet};
 use peer_replication::apply::read_ahead::{DiskWatch, SLICE_ROWS};
 use peer_replication::apply::{Completion, Group};
-use peer_replication::ids::Seq;
 use peer_replication::job::ApplySpec;
 use peer_replication::stream::{Chunk, CopyRow};
 use tokio::sync::watch;
@@ -41,12 +40,6 @@ const GROUP_FAILURES_MAX: u32 = 2;
 const SERIAL_GROUPS: u32 = 1_000;
 /// The number of chunks that are applied serially after a chunk was rejected (guess).
 const SERIAL_CHUNKS: u32 = 50;
-
-#[derive(Debug)]
-pub struct CompletedWork {
-    pub seq: Seq,
-    pub work: Work,
-}
 
 /// The state kept for a transaction while its task runs.
 #[derive(Debug)]
@@ -309,7 +302,7 @@ impl CommitQueue {
 
     /// Processes the result that `ended` waited for, and returns the newly committed work in order. After a failure, all work in
     /// flight is reapplied serially and returned.
-    pub(crate) async fn completed(&mut self, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, WriteHalt> {
+    pub(crate) async fn completed(&mut self, writer: &mut TransactionWriter<'_>) -> Result<Vec<Work>, WriteHalt> {
         let Some((ticket, FinishedTask { session, work, outcome })) = self.ended.take() else {
             return Ok(Vec::new());
         };
@@ -327,7 +320,7 @@ impl CommitQueue {
             Work::Chunks(chunks, _) if load_outcome == LoadOutcome::Refused => writer.tables.disable_load_data(chunks[0].table),
             Work::Chunks(..) => {}
         }
-        let seq = writer.committer.confirm(ticket.next);
+        writer.committer.confirm(ticket.next);
         if let Work::Group(group) = &work {
             writer.report(group);
         }
@@ -337,11 +330,11 @@ impl CommitQueue {
             was_saturated: self.in_flight.len() + 1 >= self.pool.connection_limit(),
         };
         self.pool.record_commit(completion, ticket.readers > 0).await;
-        Ok(vec![CompletedWork { seq, work }])
+        Ok(vec![work])
     }
 
     /// Reapplies the rolled-back transactions serially, in order.
-    async fn apply_serially(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, WriteHalt> {
+    async fn apply_serially(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<Vec<Work>, WriteHalt> {
         debug!(job = %writer.committer.owner().job().name, "the transactions in flight were rolled back, and are applied one by one");
         self.pool.record_rollback();
         match &work {
@@ -357,10 +350,11 @@ impl CommitQueue {
             all.push(work);
         }
         self.pool.lend_if_limited(writer.committer);
-        let mut completed = Vec::new();
-        for work in all {
-            let seq = match &work {
-                Work::Group(group) => writer.apply_group(group).await?,
+        for work in &all {
+            match work {
+                Work::Group(group) => {
+                    writer.apply_group(group).await?;
+                }
                 Work::Chunks(chunks, before) => {
                     // Commit the empty transactions before the chunk. A transaction may be empty only because the rows it changed
                     // had not been copied yet. If it were resent after the chunk had been committed, its changes would be applied
@@ -371,12 +365,10 @@ impl CommitQueue {
                     for chunk in chunks {
                         writer.apply_chunk(chunk).await?;
                     }
-                    writer.committer.committed().get().seq
                 }
-            };
-            completed.push(CompletedWork { seq, work });
+            }
         }
-        Ok(completed)
+        Ok(all)
     }
 
     /// Closes the idle connections. Busy connections are closed when their tasks end.

@@ -22,7 +22,7 @@ mod queued_transaction;
 mod read_ahead;
 pub(crate) mod writer_pool;
 
-pub(crate) use commit_queue::{CommitQueue, CompletedWork};
+pub(crate) use commit_queue::CommitQueue;
 pub use queued_transaction::Work;
 
 /// Applies one target transaction at a time. Borrowed from `Target` for one operation.
