@@ -2,7 +2,7 @@
 
 use mysql_async::prelude::Queryable;
 
-use super::evidence::{TABLE, assert_rows, cluster_with};
+use super::evidence::{TABLE, assert_rows, assert_stops, cluster_with};
 use crate::advice::printed_fix::PrintedFix;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::servers;
@@ -52,11 +52,31 @@ fn p15_value_that_only_the_collation_equates_with_the_default_counts_as_written(
     let mut cluster = cluster_with("collated", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], "");
     cluster.job.sink = "on_ddl = { alter-table = \"skip\" }\n".into();
     cluster.start_job();
-    let addition = "ALTER TABLE {}.t ADD own CHAR(1) DEFAULT 'x', ADD unused CHAR(1) DEFAULT 'x'";
-    cluster.on_target(&[addition, "UPDATE {}.t SET own = 'X'"]);
-    cluster.on_source(&[addition, "UPDATE {}.t SET v = 'b', own = 'y', unused = 'y'"]);
+    let addition = "ALTER TABLE {}.t ADD own CHAR(1) DEFAULT 'x', ADD unused CHAR(1) DEFAULT 'x', \
+                    ADD padded VARCHAR(1) COLLATE utf8mb4_general_ci NOT NULL";
+    cluster.on_target(&[addition, "UPDATE {}.t SET own = 'X', padded = ' '"]);
+    cluster.on_source(&[addition, "UPDATE {}.t SET v = 'b', own = 'y', padded = 'y', unused = 'y'"]);
     assert_rows(&cluster, "1b");
-    assert_eq!(values(&cluster, "own, unused"), "X/y");
+    assert_eq!(values(&cluster, "own, padded, unused"), "X/ /y");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_swap_asks_before_it_deletes_a_row_with_a_foreign_column() {
+    let setup = [
+        TABLE,
+        "INSERT INTO {}.t VALUES (1, 'a', 1), (2, 'b', 2)",
+        "CREATE TABLE {}.fresh LIKE {}.t; INSERT INTO {}.fresh VALUES (1, 'c', 1)",
+    ];
+    let cluster = cluster_with("swappedout", &setup, "table = \"t\"");
+    cluster.start_job();
+    cluster.on_target(&["ALTER TABLE {}.t ADD own INT", "UPDATE {}.t SET own = id + 6"]);
+    cluster.on_source(&["RENAME TABLE {}.t TO {}.stale, {}.fresh TO {}.t"]);
+    let fix = PrintedFix::await_for(&cluster, "PEER1315");
+    assert_eq!(values(&cluster, "own"), "7,8");
+    fix.recover(&cluster);
+    assert_rows(&cluster, "1c");
+    assert_eq!(values(&cluster, "own"), "7");
 }
 
 #[test]
@@ -135,8 +155,10 @@ fn p3_statement_that_moves_values_within_the_same_definition_runs_once() {
     });
     cluster.peers.peer_mut("one").kill();
     cluster.peers.peer_mut("one").restart(None);
-    PrintedFix::await_for(&cluster, "PEER1318")
-        .follow("look at the values", || assert_eq!(values(&cluster, "a, b"), "100,200"))
+    let fix = PrintedFix::await_for(&cluster, "PEER1318");
+    cluster.cli(&["resync", &cluster.job.name, "--table", &cluster.expand("{}.t"), "--yes"]);
+    assert_stops(&cluster, "PEER1318");
+    fix.follow("look at the values", || assert_eq!(values(&cluster, "a, b"), "100,200"))
         .recover(&cluster);
     assert_rows(&cluster, "1a,2b");
     assert_eq!(values(&cluster, "a, b"), "100,200");

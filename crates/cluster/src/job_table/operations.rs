@@ -168,8 +168,9 @@ pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Re
     let version = record.version() + 1;
     let errors = || record.holds.values().filter_map(|hold| Some(&hold.cause.as_ref()?.error));
     let has_failed = errors().next().is_some();
-    let awaits_approval = errors()
-        .any(|error| error.code() == ErrorCode::DdlPaused || error.diagnostics.primary().fix.remedy() == Some(Remedy::Approve));
+    let awaits_approval = errors().any(|error| {
+        error.code() == ErrorCode::DdlPaused || error.diagnostics.primary().fix.remedy().is_some_and(Remedy::is_consent)
+    });
     let mut requests: Vec<(String, u64)> = tables.iter().map(|table| (table.to_string(), version)).collect();
     if tables.is_empty() {
         requests.push((ALL_TABLES.into(), version));

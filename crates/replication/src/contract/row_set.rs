@@ -31,7 +31,9 @@ pub enum RowSet {
 pub enum Filler {
     Null,
     Default,
-    /// The SQL for the value that a data type has in a required column without a default.
+    /// The empty text, which a collation may equate with spaces.
+    EmptyText,
+    /// The SQL for the value that another data type has in a required column without a default.
     Implicit(String),
     /// The definition does not show it, but all of these rows have got the same.
     Common {
@@ -85,6 +87,7 @@ impl RowSet {
                     Filler::Null => "NULL".to_owned(),
                     // The collation may regard another text as equal to the default.
                     Filler::Default => return format!("(CAST({column} AS BINARY) <=> CAST(DEFAULT({column}) AS BINARY))"),
+                    Filler::EmptyText => return format!("(LENGTH({column}) = 0)"),
                     Filler::Implicit(sql) => sql.clone(),
                     Filler::Common { table, rows } => {
                         format!(

@@ -48,9 +48,18 @@ pub enum Remedy {
     ResyncTable,
     /// Skip the diagnostic's transaction.
     Skip,
+    /// Continue after an interrupted schema change, once an operator has seen its effect on the target.
+    Confirm,
     /// A remedy from a newer version.
     #[serde(other)]
     Unknown,
+}
+
+impl Remedy {
+    /// Whether a restart counts as an operator's consent, so that nothing else may restart the job.
+    pub fn is_consent(self) -> bool {
+        matches!(self, Self::Approve | Self::Confirm)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -115,7 +115,7 @@ fn continue_job(action: &mut ActionParts, diagnostic: &Diagnostic, spec: &JobSpe
         Some(Remedy::Approve) => action.effect = "This applies the statement, which may delete data on the target.".to_owned(),
         Some(Remedy::Password) => set_password(action, spec, side(diagnostic)),
         Some(Remedy::Automatic) if standstill != Standstill::Retrying => action.note.clear(),
-        Some(Remedy::Automatic | Remedy::Unknown) | None => {}
+        Some(Remedy::Automatic | Remedy::Confirm | Remedy::Unknown) | None => {}
     }
     if standstill == Standstill::Failed && !is_released {
         action.continuation.push(ActionStep::job("restart", &[]));

@@ -38,9 +38,8 @@ pub fn needs_new_position(code: ErrorCode, remedy: Option<Remedy>) -> bool {
     match remedy {
         Some(Remedy::Resync) => true,
         Some(Remedy::ResyncTable | Remedy::ResyncKeepingPosition) => false,
-        Some(Remedy::Automatic | Remedy::Approve | Remedy::Password | Remedy::Skip | Remedy::Unknown) | None => {
-            NEEDS_NEW_POSITION.contains(&code)
-        }
+        Some(Remedy::Automatic | Remedy::Approve | Remedy::Confirm | Remedy::Password | Remedy::Skip | Remedy::Unknown)
+        | None => NEEDS_NEW_POSITION.contains(&code),
     }
 }
 
@@ -60,7 +59,7 @@ pub fn is_skipped_after(code: ErrorCode, remedy: Option<Remedy>, spec: &JobSpec,
         | ErrorCode::DdlFailed
         | ErrorCode::SourceTable
         | ErrorCode::RowTooLarge
-        | ErrorCode::XaTooLarge => remedy != Some(Remedy::Approve),
+        | ErrorCode::XaTooLarge => !remedy.is_some_and(Remedy::is_consent),
         _ => false,
     };
     // Only the statements in the backlog reveal where the values of a masked column have gone.
@@ -173,6 +172,7 @@ mod tests {
         let is_skipped = |code, remedy| is_skipped_after(code, remedy, &spec("orders"), &[]);
         assert!(is_skipped(ErrorCode::NotReplicable, Some(Remedy::Resync)));
         assert!(!is_skipped(ErrorCode::NotReplicable, Some(Remedy::Approve)));
+        assert!(!is_skipped(ErrorCode::NotReplicable, Some(Remedy::Confirm)));
         for code in [ErrorCode::MaskAtRisk, ErrorCode::InvalidTransform, ErrorCode::DdlPaused] {
             assert!(!is_skipped(code, None), "{code:?}");
         }

@@ -59,6 +59,8 @@ pub enum ProtectedRows {
     Gained,
     /// Differing rows in a keyless table that has columns of its own.
     Irreplaceable,
+    /// Rows that a swap on the source has removed from a table that has columns of its own.
+    SwappedOut,
     /// Rows outside the boundary that have the keys of source rows.
     Outside,
 }
@@ -79,6 +81,11 @@ impl ProtectedRows {
             Self::Irreplaceable => (
                 "differing rows without a key, whose replacement would discard the columns that only the target has",
                 "a key, by which the rows can be updated in place",
+                "First save the values of those columns.",
+            ),
+            Self::SwappedOut => (
+                "rows that the source's new table lacks, whose deletion would discard the columns that only the target has",
+                "the same rows in the table that has replaced the old one on the source",
                 "First save the values of those columns.",
             ),
             Self::Outside => (

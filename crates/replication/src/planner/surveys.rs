@@ -7,6 +7,7 @@ use peer_schema::table::{ResyncCommand, RowProvenance, SourceTable};
 use crate::contract::{ForeignParts, RowSet, SurplusRows, owned_rows, protects_outside_rows, surplus_rows};
 use crate::planner::draft::{Draft, PlannerEvent};
 use crate::planner::plan::{Planned, gather};
+use crate::planner::stops::ProtectedRows;
 use crate::planner::writers::{self, TargetIndex, Writer};
 
 /// The rows of `table` are about to be compared with the source's. `tables` are all of the job's.
@@ -28,8 +29,8 @@ pub struct RepairLimits {
     pub protects_other_rows: bool,
     /// Whether deleting a row and inserting it again would lose values.
     pub has_foreign_columns: bool,
-    /// Whether replacing a differing row would lose such values, because the table has no key, and no operator has asked for that.
-    pub has_irreplaceable_rows: bool,
+    /// Set if the job must stop rather than delete a row, because no operator has given up those values.
+    pub irreplaceable_rows: Option<ProtectedRows>,
     /// The job's secondary unique keys, if they must be relaxed when a stale row collides in one of them. Deleting that row would lose
     /// the columns that only the target has, or it cannot be found because the key is functional.
     pub relaxable_keys: Vec<Index>,
@@ -55,14 +56,18 @@ impl PlannerEvent for RowComparison<'_> {
                 && (has_foreign_columns || index.is_functional())
         };
         let has_foreign_values = !foreign.stored_columns(&current).all(is_of_shard);
+        let surplus_rows = surplus_rows(&source);
+        let irreplaceable_rows = match table.key {
+            _ if !has_foreign_values || source.state.resync_command == Some(ResyncCommand::Explicit) => None,
+            None => Some(ProtectedRows::Irreplaceable),
+            Some(_) => (source.state.is_swapped && surplus_rows == SurplusRows::Deleted).then_some(ProtectedRows::SwappedOut),
+        };
         Ok(RepairLimits {
-            surplus_rows: surplus_rows(&source),
+            surplus_rows,
             owned_rows: owned_rows(&source, &current, others.iter().map(|other| &other.table)).unwrap_or(RowSet::Empty),
             protects_other_rows: protects_outside_rows(&source),
             has_foreign_columns,
-            has_irreplaceable_rows: table.key.is_none()
-                && has_foreign_values
-                && source.state.resync_command != Some(ResyncCommand::Explicit),
+            irreplaceable_rows,
             relaxable_keys: current.indexes.iter().filter(is_relaxable).cloned().collect(),
             current,
         })

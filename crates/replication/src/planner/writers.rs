@@ -351,9 +351,11 @@ pub(super) fn has_irreplaceable_values(
 
 /// Returns the value that a row gets if nothing is written to the column; `None` if that value varies or is unknown.
 fn constant_filler(current: &TableDefinition, column: &ColumnDefinition) -> Option<Filler> {
+    let is_text = matches!(column.data_type, DataType::Char(_) | DataType::VarChar(_) | DataType::Text(_)) && !column.is_binary();
     match column.default {
         Some(ColumnDefault::Literal(_)) => Some(Filler::Default),
         Some(ColumnDefault::Clock) => None,
+        None if !column.is_nullable && is_text => Some(Filler::EmptyText),
         // Compared with a JSON document, the literal would be a string.
         None if !column.is_nullable && column.data_type == DataType::Json => {
             (!current.server.is_mariadb()).then(|| Filler::Implicit("CAST('null' AS JSON)".into()))

@@ -141,6 +141,7 @@ impl Comparer {
             return Err(Error::refused(ProtectedRows::Unconfirmed.diagnostic(&stale.table.name)).into());
         }
         if left > 0 && stale.on_surplus == SurplusRows::Deleted && !target.committer().owner().has_loop_guard() {
+            stale.require_replaceable_rows()?;
             target.resolver().require_ownership(step.chunk.table).await?;
             let next = target.committer().committed().next();
             target.committer().commit_deleting(name, &overflowing, next).await?;
@@ -234,9 +235,7 @@ impl Comparer {
                     .await?;
             }
             if !deletes.is_empty() {
-                if stale.has_irreplaceable_rows {
-                    return Err(Error::refused(ProtectedRows::Irreplaceable.diagnostic(&stale.table.name)).into());
-                }
+                stale.require_replaceable_rows()?;
                 target.resolver().require_ownership(table).await?;
                 let count = |row: &mut CopyRow| row.resync.deleted += deletes.len() as u64;
                 target.resolver().write_compared(step, &deletes, count).await?;

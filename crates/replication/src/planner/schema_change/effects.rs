@@ -198,6 +198,7 @@ fn replace(draft: &mut Draft<'_>, statement: &mut PlannedStatement<'_>, by: &Rep
             let others = writers::lock_others(draft, &known, statement.outcome.tables())?;
             by.table.state = TableState {
                 contract: by.table.state.contract.take(),
+                is_swapped: known.state.is_swapped || !settings.on_ddl.applies_explicitly(statement.ddl.kind),
                 ..known.state.clone()
             };
             start = resync::prepare(draft, Some(&known), &mut by.table, &others)?;

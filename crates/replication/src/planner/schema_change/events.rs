@@ -162,7 +162,7 @@ fn unknown_outcome(statement: &PlannedStatement<'_>) -> Diagnostic {
             statement.ddl.excerpt()
         ),
         "a table that shows whether the statement has run, because it must not run twice",
-        fix.note(note),
+        fix.then(Remedy::Confirm).note(note),
     )
 }
 

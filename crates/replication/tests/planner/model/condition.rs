@@ -23,6 +23,7 @@ pub fn contains(rows: &RowSet, table: &Table, row: &Row) -> bool {
             let value = match filler {
                 Filler::Null => None,
                 Filler::Default => default_value(known(column)),
+                Filler::EmptyText => panic!("the model has no text"),
                 Filler::Implicit(sql) => Some(sql.trim_matches('\'').parse().unwrap()),
                 Filler::Common { rows, .. } => table
                     .rows

@@ -94,6 +94,12 @@ impl Target {
                 }
                 Err(Halt::Stop(diagnostic)) => return Err(Interruption::Stop(*diagnostic)),
                 Err(Halt::Pause { diagnostic, entry }) => {
+                    // Otherwise, `peer resync --table` would restart the job, and so give the consent.
+                    assert!(
+                        diagnostic.fix.remedy().is_some_and(Remedy::is_consent),
+                        "{}",
+                        diagnostic.one_line().reveal()
+                    );
                     self.record(&settings.job).journal = Some(entry);
                     return Err(Interruption::Stop(*diagnostic));
                 }

@@ -119,7 +119,7 @@ impl Testbed for World {
         }
         let sink = &mut self.sinks[stop.job];
         match stop.remedy {
-            None | Some(Remedy::Approve) => sink.restarts += 1,
+            None | Some(Remedy::Approve | Remedy::Confirm) => sink.restarts += 1,
             Some(Remedy::Skip) => drop(sink.skipped.insert(gtid(sink.position))),
             Some(Remedy::Resync) => sink.request_resync(ALL_TABLES, true),
             Some(Remedy::ResyncTable | Remedy::ResyncKeepingPosition) => sink.request_resync(ALL_TABLES, false),
