@@ -165,7 +165,7 @@ fn verdict(view: &StatusView, submitted: &SubmitView) -> Verdict {
         JobPhase::Unplaced | JobPhase::Starting | JobPhase::Copying | JobPhase::Stalled => Verdict::Pending,
         JobPhase::Streaming | JobPhase::Done => Verdict::Arrived,
         // The job's error predates the submit, which may have removed its cause.
-        JobPhase::Failed if submitted.needs_restart && submitted.result == SubmitResult::Updated => {
+        JobPhase::Failed if submitted.needs_restart && !submitted.needs_consent && submitted.result == SubmitResult::Updated => {
             Verdict::Stuck(Diagnostics::from(Diagnostic::new(
                 ErrorCode::JobNotStreaming,
                 format!("job `{}`", view.name),
@@ -216,6 +216,7 @@ mod tests {
             peers: 1,
             adopted_epoch: None,
             needs_restart: false,
+            needs_consent: false,
             reverse: None,
             warnings: Vec::new(),
         }

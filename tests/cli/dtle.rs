@@ -427,6 +427,24 @@ fn one_way_job_becomes_two_way_by_following_the_hints() {
 
 #[test]
 #[ignore = "needs Nomad"]
+fn running_the_file_again_does_not_approve_a_loss() {
+    let nomad = Nomad::new("consent", NOMADS[1]);
+    let cluster = &nomad.cluster;
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    let run = format!("job run {}", nomad.hcl("asks", pair(), "", "", ""));
+    nomad.expect(&run, 0, &[]);
+    nomad.await_streaming("asks");
+    cluster.await_rows(servers().target, "1a");
+    cluster.on_target(&["ALTER TABLE {}.t ADD own INT DEFAULT 7"]);
+    cluster.on_source(&["DROP TABLE {}.t"]);
+    cluster.await_job_state("asks", "failed");
+    let (_, answer) = output_of(&mut nomad.command(&run));
+    assert!(answer.contains("The job is not running (failed)"), "{answer}");
+    assert_eq!(cluster.text(&servers().target, "SELECT own FROM {}.t"), "7");
+}
+
+#[test]
+#[ignore = "needs Nomad"]
 fn nomad_runs_stops_and_purges_both_directions() {
     let nomad = Nomad::new("twonomad", NOMADS[1]);
     let cluster = &nomad.cluster;

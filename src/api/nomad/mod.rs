@@ -213,15 +213,15 @@ impl NomadCall {
         }))
     }
 
-    /// Starts a submitted job again if it was stopped or has failed. Returns the warnings to show.
+    /// Starts a submitted job again if it was stopped or has failed, unless it waits for consent. Returns the warnings to show.
     async fn start(&self, submitted: &SubmitView) -> Result<String, CommandError> {
         let name = JobName(submitted.name.clone());
         let record = live_job(&self.peer, &name)?;
-        let is_held = |kind: HoldKind| record.holds.values().any(|hold| hold.kind == kind);
-        if is_held(HoldKind::Stop) {
+        let lifts = |kind: HoldKind| record.consent_request().is_none() && record.holds.values().any(|hold| hold.kind == kind);
+        if lifts(HoldKind::Stop) {
             self.run(Command::Resume(Resume::new(name.clone()))).await?;
         }
-        if is_held(HoldKind::Failed) {
+        if lifts(HoldKind::Failed) {
             self.run(Command::Restart(Restart::new(name.clone()))).await?;
         }
         // DTLE users run the same file again to resume a job, and have seen its warnings before.

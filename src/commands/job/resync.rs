@@ -209,7 +209,9 @@ impl ResyncView {
 impl ResponseText for ResyncView {
     fn text(&self, _: u16) -> String {
         let name = &self.job.name;
-        let next_step = if self.needs_resume {
+        let next_step = if self.job.needs_consent {
+            self.job.consent_advice()
+        } else if self.needs_resume {
             format!("The job is not running. To begin, run `peer resume {name}`.")
         } else {
             format!("To follow the progress, run `peer status {name} --watch`.")

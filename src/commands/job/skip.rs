@@ -71,6 +71,16 @@ impl PeerCommand for SkipTransaction {
                 ),
             )));
         }
+        // The restart that follows the skip would approve the statement that the operator has meant to skip.
+        let pending = record.consent_request().and_then(|stop| stop.subjects.transaction.as_ref());
+        if let Some(pending) = pending.filter(|pending| **pending != self.gtid.to_string()) {
+            return Err(CommandError::usage(
+                "GTID",
+                &format!("`{}`", self.gtid),
+                &format!("{pending}, at which the job waits for your decision"),
+                &format!("first follow the fix that `peer status {}` prints", self.job),
+            ));
+        }
         let skip = JobTableChange::Skip(self.gtid, self.reason);
         change_job(peer, &self.job, skip, "skip", None).await
     }

@@ -215,7 +215,7 @@ impl Submit {
             (true, None) => SubmitResult::Accepted,
             (true, Some(_)) => SubmitResult::Updated,
         };
-        if adopted_epoch.is_some() && old.is_some() {
+        if adopted_epoch.is_some() && old.is_some() && record.consent_request().is_none() {
             // The existing job may have failed because the target's progress belonged to another cluster or incarnation. Restart
             // the job now that it owns that progress.
             let restarted = peer.jobs().change(&spec.name, JobTableChange::Restart).await;
@@ -395,6 +395,9 @@ pub struct SubmitView {
     /// The job had failed before. It uses this version after `peer restart`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_restart: bool,
+    /// The job had stopped at a question, to which restarting or resuming it would consent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_consent: bool,
     /// The warnings of the check, and any unmet prerequisites that the job is waiting for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<CheckLine>,
@@ -429,9 +432,17 @@ impl SubmitView {
             newly_sent: Vec::new(),
             adopted_epoch: None,
             needs_restart: record.has_failed(),
+            needs_consent: record.consent_request().is_some(),
             warnings: Vec::new(),
             reverse: None,
         }
+    }
+
+    pub(super) fn consent_advice(&self) -> String {
+        format!(
+            "{0} waits for your consent to a change that may lose data. First read `peer status {0}`.",
+            self.name
+        )
     }
 }
 
@@ -453,7 +464,9 @@ impl ResponseText for SubmitView {
                 self.name, lack.finding.code
             )
         });
-        let restart = if self.needs_restart {
+        let restart = if self.needs_consent {
+            self.consent_advice() + "\n"
+        } else if self.needs_restart {
             format!(
                 "{0} has failed; run `peer restart {0}` to continue with this version\n",
                 self.name

@@ -121,6 +121,7 @@ fn next_version() -> SubmitView {
         peers: 3,
         adopted_epoch: None,
         needs_restart: false,
+        needs_consent: false,
         reverse: None,
         warnings: Vec::new(),
     }

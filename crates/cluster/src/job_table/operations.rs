@@ -5,8 +5,8 @@
 //! timestamps are passed in as text.
 
 use itertools::Itertools;
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{ErrorCode, Remedy};
 use peer_replication::ids::{Incarnation, JobInstanceId, JobName};
 use peer_replication::job::skip::{self, REASON_CHARS_MAX, Skip};
 use peer_replication::job::{ChosenPeer, Setting, Task, backlog};
@@ -168,9 +168,6 @@ pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Re
     let version = record.version() + 1;
     let errors = || record.holds.values().filter_map(|hold| Some(&hold.cause.as_ref()?.error));
     let has_failed = errors().next().is_some();
-    let awaits_approval = errors().any(|error| {
-        error.code() == ErrorCode::DdlPaused || error.diagnostics.primary().fix.remedy().is_some_and(Remedy::is_consent)
-    });
     let mut requests: Vec<(String, u64)> = tables.iter().map(|table| (table.to_string(), version)).collect();
     if tables.is_empty() {
         requests.push((ALL_TABLES.into(), version));
@@ -189,7 +186,7 @@ pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Re
         }
     }
     // A restart would approve a schema change that waits for an operator, unless the job now continues after that change.
-    if has_failed && (tables.is_empty() || !awaits_approval) {
+    if has_failed && (tables.is_empty() || record.consent_request().is_none()) {
         record = restart(&record, actor)?;
     }
     let note = if tables.is_empty() {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Diagnostic, ErrorCode, Remedy};
 use peer_replication::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, Seq, SourceEpoch};
 use peer_replication::job::document::from_document;
 use peer_replication::job::skip::Skips;
@@ -358,6 +359,14 @@ impl JobRecord {
     /// Whether a fatal error holds the job until `peer restart`.
     pub fn has_failed(&self) -> bool {
         self.holds.values().any(|hold| hold.kind == HoldKind::Failed)
+    }
+
+    /// Returns the stop to which restarting or resuming the job would consent. No other command may do that on the operator's behalf.
+    pub fn consent_request(&self) -> Option<&Diagnostic> {
+        let causes = self.holds.values().filter_map(|hold| hold.cause.as_ref());
+        causes
+            .map(|cause| cause.error.diagnostics.primary())
+            .find(|stop| stop.code == ErrorCode::DdlPaused || stop.fix.remedy().is_some_and(Remedy::is_consent))
     }
 
     /// Whether this record is the tombstone of a purged job. A record with incarnation 0 is not a tombstone, because it holds

@@ -56,9 +56,9 @@ pub enum Remedy {
 }
 
 impl Remedy {
-    /// Whether a restart counts as an operator's consent, so that nothing else may restart the job.
+    /// Whether restarting the job may count as an operator's consent.
     pub fn is_consent(self) -> bool {
-        matches!(self, Self::Approve | Self::Confirm)
+        matches!(self, Self::Approve | Self::Confirm | Self::Unknown)
     }
 }
 
