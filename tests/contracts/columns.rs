@@ -52,12 +52,18 @@ fn p15_value_that_only_the_collation_equates_with_the_default_counts_as_written(
     let mut cluster = cluster_with("collated", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], "");
     cluster.job.sink = "on_ddl = { alter-table = \"skip\" }\n".into();
     cluster.start_job();
-    let addition = "ALTER TABLE {}.t ADD own CHAR(1) DEFAULT 'x', ADD unused CHAR(1) DEFAULT 'x', \
-                    ADD padded VARCHAR(1) COLLATE utf8mb4_general_ci NOT NULL";
-    cluster.on_target(&[addition, "UPDATE {}.t SET own = 'X', padded = ' '"]);
-    cluster.on_source(&[addition, "UPDATE {}.t SET v = 'b', own = 'y', padded = 'y', unused = 'y'"]);
+    let addition = "ALTER TABLE {}.t ADD own CHAR(1) DEFAULT 'x', ADD unused CHAR(1) DEFAULT 'x'";
+    cluster.on_target(&[addition, "UPDATE {}.t SET own = 'X'"]);
+    cluster.on_source(&[addition, "UPDATE {}.t SET v = 'b', own = 'y', unused = 'y'"]);
     assert_rows(&cluster, "1b");
-    assert_eq!(values(&cluster, "own, padded, unused"), "X/ /y");
+    assert_eq!(values(&cluster, "own, unused"), "X/y");
+
+    let addition = "ALTER TABLE {}.t ADD padded VARCHAR(1) COLLATE utf8mb4_general_ci NOT NULL";
+    cluster.on_target(&[addition, "UPDATE {}.t SET padded = ' '"]);
+    cluster.on_source(&[addition]);
+    assert_rows(&cluster, "1b");
+    let report = verification(&cluster);
+    assert!(report.contains("`padded`"), "{report}");
 }
 
 #[test]
@@ -156,7 +162,17 @@ fn p3_statement_that_moves_values_within_the_same_definition_runs_once() {
     cluster.peers.peer_mut("one").kill();
     cluster.peers.peer_mut("one").restart(None);
     let fix = PrintedFix::await_for(&cluster, "PEER1318");
-    cluster.cli(&["resync", &cluster.job.name, "--table", &cluster.expand("{}.t"), "--yes"]);
+    let job = cluster.job.name.as_str();
+    let resync = cluster.try_cli(&["resync", job, "--table", "{}.t", "--yes"]).unwrap();
+    assert_eq!(resync["needs_consent"], true);
+    let advice = String::from_utf8(cluster.peers.any().cli(&["set", job, "apply.connections=2"]).stdout).unwrap();
+    assert!(
+        advice.contains("your consent") && !advice.contains("peer restart"),
+        "{advice}"
+    );
+    let later = format!("{}:1", cluster.source_text("SELECT UUID()"));
+    let refusal = cluster.try_cli(&["skip", job, &later, "--reason", "a typo"]).unwrap_err();
+    assert!(refusal.contains("waits for your decision"), "{refusal}");
     assert_stops(&cluster, "PEER1318");
     fix.follow("look at the values", || assert_eq!(values(&cluster, "a, b"), "100,200"))
         .recover(&cluster);

@@ -213,7 +213,7 @@ impl DdlOutcome {
                 foreign_indexes: by.table.state.foreign_indexes.clone(),
                 replaced_rows: by.table.state.replaced_rows.clone(),
                 contract: by.table.state.contract.clone(),
-                is_swapped: by.table.state.is_swapped,
+                guards_foreign_values: by.table.state.guards_foreign_values,
                 ..state.clone().unwrap_or_default()
             },
             ..by.table.clone()

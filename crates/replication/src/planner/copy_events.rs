@@ -112,7 +112,7 @@ impl PlannerEvent for StagingEnd<'_> {
         }
         draft.push(Step::SwapStagingTable(table.target_name().clone()))?;
         table.state.is_staged = false;
-        table.state.is_swapped = false;
+        table.state.guards_foreign_values = false;
         table.state.foreign_indexes.clear();
         table.state.replaced_rows = None;
         table.state.replaced_definition = None;

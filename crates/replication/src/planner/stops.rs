@@ -59,8 +59,8 @@ pub enum ProtectedRows {
     Gained,
     /// Differing rows in a keyless table that has columns of its own.
     Irreplaceable,
-    /// Rows that a swap on the source has removed from a table that has columns of its own.
-    SwappedOut,
+    /// Rows that a schema change has removed from the source, in a table that has columns of its own.
+    Annotated,
     /// Rows outside the boundary that have the keys of source rows.
     Outside,
 }
@@ -83,10 +83,10 @@ impl ProtectedRows {
                 "a key, by which the rows can be updated in place",
                 "First save the values of those columns.",
             ),
-            Self::SwappedOut => (
-                "rows that the source's new table lacks, whose deletion would discard the columns that only the target has",
-                "the same rows in the table that has replaced the old one on the source",
-                "First save the values of those columns.",
+            Self::Annotated => (
+                "rows whose keys the source lacks after a schema change, and whose deletion would discard the columns that only the target has",
+                "the same keys as before",
+                "First save those columns of all rows.",
             ),
             Self::Outside => (
                 "rows outside the job's `where` that have the keys of source rows",

@@ -5,6 +5,7 @@ use peer_schema::definition::{Index, IndexKind, TableDefinition};
 use peer_schema::table::{ResyncCommand, RowProvenance, SourceTable};
 
 use crate::contract::{ForeignParts, RowSet, SurplusRows, owned_rows, protects_outside_rows, surplus_rows};
+use crate::diagnostic::Diagnostic;
 use crate::planner::draft::{Draft, PlannerEvent};
 use crate::planner::plan::{Planned, gather};
 use crate::planner::stops::ProtectedRows;
@@ -29,8 +30,8 @@ pub struct RepairLimits {
     pub protects_other_rows: bool,
     /// Whether deleting a row and inserting it again would lose values.
     pub has_foreign_columns: bool,
-    /// Set if the job must stop rather than delete a row, because no operator has given up those values.
-    pub irreplaceable_rows: Option<ProtectedRows>,
+    /// The stop that takes the place of deleting a row, if no operator has given up those values.
+    pub deletion_stop: Option<Diagnostic>,
     /// The job's secondary unique keys, if they must be relaxed when a stale row collides in one of them. Deleting that row would lose
     /// the columns that only the target has, or it cannot be found because the key is functional.
     pub relaxable_keys: Vec<Index>,
@@ -55,19 +56,25 @@ impl PlannerEvent for RowComparison<'_> {
                 && writers::recorded_tenancy(&source, &others).is_replaceable()
                 && (has_foreign_columns || index.is_functional())
         };
-        let has_foreign_values = !foreign.stored_columns(&current).all(is_of_shard);
+        let stored = foreign.stored_columns(&current).filter(|name| !is_of_shard(name));
+        let stored = stored.map(|name| format!("`{name}`")).join(", ");
         let surplus_rows = surplus_rows(&source);
-        let irreplaceable_rows = match table.key {
-            _ if !has_foreign_values || source.state.resync_command == Some(ResyncCommand::Explicit) => None,
+        let protected = match table.key {
+            _ if stored.is_empty() || source.state.resync_command == Some(ResyncCommand::Explicit) => None,
             None => Some(ProtectedRows::Irreplaceable),
-            Some(_) => (source.state.is_swapped && surplus_rows == SurplusRows::Deleted).then_some(ProtectedRows::SwappedOut),
+            Some(_) => {
+                (source.state.guards_foreign_values && surplus_rows == SurplusRows::Deleted).then_some(ProtectedRows::Annotated)
+            }
         };
         Ok(RepairLimits {
             surplus_rows,
             owned_rows: owned_rows(&source, &current, others.iter().map(|other| &other.table)).unwrap_or(RowSet::Empty),
             protects_other_rows: protects_outside_rows(&source),
             has_foreign_columns,
-            irreplaceable_rows,
+            deletion_stop: protected.map(|rows| {
+                rows.diagnostic(&table.name)
+                    .with_detail(format!("those columns are {stored}"))
+            }),
             relaxable_keys: current.indexes.iter().filter(is_relaxable).cloned().collect(),
             current,
         })

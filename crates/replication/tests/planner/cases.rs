@@ -189,42 +189,47 @@ fn crash_does_not_approve_the_resync_that_replaces_a_refused_exchange() {
     assert_eq!(world.target_tables()["x"].rows.len(), 1);
 }
 
-/// Lets the source replace the rows of `t` with these ids, by a swap. On the target, row 1 has a value in a column of its own.
-fn swapping(on_ddl: &'static str, ids: &[i64]) -> World {
+/// The names of the new and the old table in a swap. The job takes the second pair for those of an online schema change.
+const SWAP_NAMES: [[&str; 2]; 2] = [["fresh", "stale"], ["_t_new", "_t_old"]];
+
+/// Lets the source replace row 1 of `t` with row `id`, by a swap. On the target, row 1 has a value in a column of its own.
+fn swapping(on_ddl: &'static str, [new, old]: [&str; 2], id: i64) -> World {
+    let insert = |table: &str, id| Statement::Insert(table.into(), Row::from([("id".into(), id)]));
     let mut world = World::new(Crashes::AfterEachStep);
-    for (table, ids) in [("t", &[1][..]), ("fresh", ids)] {
-        assert!(world.on_source(&ddl(&format!("CREATE TABLE {table} (id INT NOT NULL, PRIMARY KEY (id))"))));
-        for id in ids {
-            assert!(world.on_source(&Statement::Insert(table.into(), Row::from([("id".into(), *id)]))));
-        }
-    }
+    assert!(world.on_source(&ddl("CREATE TABLE t (id INT NOT NULL, PRIMARY KEY (id))")) && world.on_source(&insert("t", 1)));
     world.submit(&Setup {
         on_ddl,
         ..Setup::all().remove(0)
     });
     assert!(world.settle(true).is_none());
     assert!(world.on_target(&ddl("ALTER TABLE t ADD c INT")) && world.on_target(&set_c("t", 1, 7)));
-    assert!(world.on_source(&ddl("RENAME TABLE t TO stale, fresh TO t")));
+    assert!(world.on_source(&ddl(&format!("CREATE TABLE {new} LIKE t"))) && world.on_source(&insert(new, id)));
+    assert!(world.on_source(&ddl(&format!("RENAME TABLE t TO {old}, {new} TO t"))));
     world
 }
 
 #[test]
 fn swap_asks_before_it_deletes_a_row_with_a_foreign_column() {
-    let mut world = swapping("\"apply\"", &[2]);
-    let stop = world.settle(true).unwrap_or_else(|| panic!("{}", world.history()));
-    assert_eq!(stop.remedy, Some(Remedy::ResyncTable));
-    assert_eq!(world.target_tables()["t"].rows[0]["c"], 7);
-    world.follow(&stop);
-    assert!(world.settle(true).is_none());
-    assert_eq!(values_after(&mut world, &[]), [None]);
+    for names in SWAP_NAMES {
+        let mut world = swapping("\"apply\"", names, 2);
+        let stop = world.settle(true).unwrap_or_else(|| panic!("{}", world.history()));
+        assert_eq!(stop.remedy, Some(Remedy::ResyncTable));
+        assert!(stop.text.contains("`c`"), "{}", stop.text);
+        assert_eq!(world.target_tables()["t"].rows[0]["c"], 7);
+        world.follow(&stop);
+        assert!(world.settle(true).is_none());
+        assert_eq!(values_after(&mut world, &[]), [None]);
+    }
 }
 
 #[test]
 fn swap_does_not_ask_if_all_rows_stay_or_on_ddl_approves_it() {
-    for (on_ddl, id, value) in [("\"apply\"", 1, Some(7)), ("{ rename-table = \"apply\" }", 2, None)] {
-        let mut world = swapping(on_ddl, &[id]);
-        assert!(world.settle(true).is_none(), "{}", world.history());
-        assert_eq!(values_after(&mut world, &[]), [value]);
+    for names in SWAP_NAMES {
+        for (on_ddl, id, value) in [("\"apply\"", 1, Some(7)), ("{ rename-table = \"apply\" }", 2, None)] {
+            let mut world = swapping(on_ddl, names, id);
+            assert!(world.settle(true).is_none(), "{}", world.history());
+            assert_eq!(values_after(&mut world, &[]), [value]);
+        }
     }
 }
 

@@ -161,7 +161,7 @@ impl SourceTable {
     /// surplus row, all rows within the boundary are now the job's.
     pub fn end_resync(&mut self, has_surplus_rows: bool) {
         let is_confirmed = self.state.resync_command == Some(ResyncCommand::Explicit) && !has_surplus_rows;
-        self.state.is_swapped = false;
+        self.state.guards_foreign_values = false;
         self.amend_contract(|history| {
             history.former_conditions.clear();
             if is_confirmed && history.provenance == RowProvenance::Unconfirmed {

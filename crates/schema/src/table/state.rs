@@ -24,10 +24,10 @@ pub struct TableState {
     /// The command that caused the table's last resynchronization; `None` if a schema change did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resync_command: Option<ResyncCommand>,
-    /// While the table is resynchronized: whether the source has put another table in its place, so that a row which it lacks may still
-    /// exist under another name.
+    /// While the table is resynchronized for a schema change: whether nobody has asked to delete the rows that the source now lacks, so
+    /// that their values in the target's own columns need an operator's consent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_swapped: bool,
+    pub guards_foreign_values: bool,
     /// The indexes that only the target has, and that its staging table must therefore get too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub foreign_indexes: Vec<String>,

@@ -6,7 +6,8 @@ use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use peer_replication::contract::{SurplusRows, surplus_rows};
-use peer_replication::planner::{ProtectedRows, RowComparison};
+use peer_replication::diagnostic::Diagnostic;
+use peer_replication::planner::RowComparison;
 use peer_replication::resync::definition::has_same_order;
 use peer_schema::definition::Index;
 use peer_schema::quote;
@@ -31,7 +32,7 @@ pub(crate) struct StaleTable {
     pub on_surplus: SurplusRows,
     /// See the fields of the same names in `RepairLimits`.
     pub has_foreign_columns: bool,
-    irreplaceable_rows: Option<ProtectedRows>,
+    deletion_stop: Option<Diagnostic>,
     relaxable_keys: Vec<Index>,
     /// Whether a key range selects the same rows as on the source.
     pub is_ordered: bool,
@@ -90,7 +91,7 @@ impl StaleTable {
             overflow: overflow.reduce(|one, other| format!("{one} OR {other}")),
             relaxable_keys: limits.relaxable_keys,
             on_surplus: limits.surplus_rows,
-            irreplaceable_rows: limits.irreplaceable_rows,
+            deletion_stop: limits.deletion_stop,
             has_foreign_columns: limits.has_foreign_columns,
             is_ordered: has_same_order(&table.table, &limits.current),
             table: Arc::new(table),
@@ -101,8 +102,7 @@ impl StaleTable {
 
     /// Fails if the rows that the source lacks have values that an operator must give up first.
     pub(crate) fn require_replaceable_rows(&self) -> Result<(), Error> {
-        self.irreplaceable_rows
-            .map_or(Ok(()), |rows| Err(Error::refused(rows.diagnostic(&self.table.name))))
+        self.deletion_stop.clone().map_or(Ok(()), |stop| Err(Error::refused(stop)))
     }
 
     /// Whether a resynchronization would leave one of the committed rows that match `condition`, even if the source lacked it.

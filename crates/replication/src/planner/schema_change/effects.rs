@@ -15,6 +15,7 @@ use crate::planner::resync::{self, CopyStart};
 use crate::planner::schema_change::alter::AlteredTable;
 use crate::planner::schema_change::renames;
 use crate::planner::schema_change::review::{Exchange, Review};
+use crate::planner::schema_change::row_risks::gives_up_rows;
 use crate::planner::schema_change::statement::{DdlMode, PlannedStatement};
 use crate::planner::step::Step;
 use crate::planner::{admission, safeguards, writers};
@@ -91,6 +92,7 @@ fn alter(draft: &mut Draft<'_>, statement: &mut PlannedStatement<'_>, step: &Ddl
     if after.columns != before.columns {
         warn_about_generated_columns(draft, &after);
     }
+    after.state.guards_foreign_values |= copy.is_some() && !gives_up_rows(statement);
     let outcome = &mut statement.outcome;
     outcome.put(after);
     outcome.follow_columns(name, &statement.ddl);
@@ -182,6 +184,8 @@ fn replace(draft: &mut Draft<'_>, statement: &mut PlannedStatement<'_>, by: &Rep
         Some(known) => {
             by.table.set_contract(settings.role, known.contract().history().clone());
             by.table.state.replaced_rows.clone_from(&known.state.replaced_rows);
+            by.table.state.guards_foreign_values =
+                known.state.guards_foreign_values || !gives_up_rows(statement) && statement.applies();
         }
         None => writers::take_on_empty(&mut by.table, settings.role, &settings.existing_rows),
     }
@@ -198,7 +202,7 @@ fn replace(draft: &mut Draft<'_>, statement: &mut PlannedStatement<'_>, by: &Rep
             let others = writers::lock_others(draft, &known, statement.outcome.tables())?;
             by.table.state = TableState {
                 contract: by.table.state.contract.take(),
-                is_swapped: known.state.is_swapped || !settings.on_ddl.applies_explicitly(statement.ddl.kind),
+                guards_foreign_values: by.table.state.guards_foreign_values,
                 ..known.state.clone()
             };
             start = resync::prepare(draft, Some(&known), &mut by.table, &others)?;

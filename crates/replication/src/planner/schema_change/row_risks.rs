@@ -123,3 +123,16 @@ pub(super) fn discarded_by_resync(statement: &PlannedStatement<'_>, table: &Sour
         None
     }
 }
+
+/// Whether the rows that a statement removes are known to be unwanted, with all their columns. After a swap, they may still exist under
+/// another name.
+pub(super) fn gives_up_rows(statement: &PlannedStatement<'_>) -> bool {
+    let PlannedStatement { ddl, settings, .. } = statement;
+    match ddl.kind {
+        _ if ddl.steps.iter().any(|step| matches!(step, DdlStep::Swap { .. })) => {
+            settings.on_ddl.applies_explicitly(DdlKind::RenameTable)
+        }
+        DdlKind::RenameTable | DdlKind::DropTable => settings.on_ddl.applies_explicitly(ddl.kind),
+        _ => ddl.intent.removes_rows(),
+    }
+}

@@ -103,8 +103,8 @@ pub fn copy(source: &SourceTable, rows: &[Row], table: &mut Table, limits: Optio
         let is_surplus = !own.contains_key("deleted_at") && selected.iter().all(|(row, _)| row["id"] != own["id"]);
         match limits.surplus_rows {
             _ if !is_surplus || !contains(&limits.owned_rows, &old, own) => {}
-            SurplusRows::Deleted | SurplusRows::Marked => match limits.irreplaceable_rows {
-                Some(rows) => return Err(Interruption::Stop(rows.diagnostic(source.target_name()))),
+            SurplusRows::Deleted | SurplusRows::Marked => match &limits.deletion_stop {
+                Some(stop) => return Err(Interruption::Stop(stop.clone())),
                 None => remove(source, table, position),
             },
             SurplusRows::Kept => {}
