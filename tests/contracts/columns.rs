@@ -73,12 +73,16 @@ fn p15_swap_asks_before_it_deletes_a_row_with_a_foreign_column() {
         TABLE,
         "INSERT INTO {}.t VALUES (1, 'a', 1), (2, 'b', 2)",
         "CREATE TABLE {}.fresh LIKE {}.t; INSERT INTO {}.fresh VALUES (1, 'c', 1)",
+        "CREATE TABLE {}.s1 LIKE {}.t",
     ];
-    let cluster = cluster_with("swappedout", &setup, "table = \"t\"");
+    // A pattern with `to` keeps the job file from showing which source tables write to `t`.
+    let rules = "table = \"t\"\n[[tables]]\nschema = \"{}\"\ntable = '/s\\d/'\nto = { table = \"shards\" }\nmerge = true";
+    let cluster = cluster_with("swappedout", &setup, rules);
     cluster.start_job();
     cluster.on_target(&["ALTER TABLE {}.t ADD own INT", "UPDATE {}.t SET own = id + 6"]);
     cluster.on_source(&["RENAME TABLE {}.t TO {}.stale, {}.fresh TO {}.t"]);
     let fix = PrintedFix::await_for(&cluster, "PEER1315");
+    assert!(fix.text().contains(&cluster.expand("--table {}.t")), "{}", fix.text());
     assert_eq!(values(&cluster, "own"), "7,8");
     fix.recover(&cluster);
     assert_rows(&cluster, "1c");

@@ -45,6 +45,9 @@ pub struct Subjects {
     /// Named as on the server where the problem occurred.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table: Option<TableName>,
+    /// The source table that is replicated into `table`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_table: Option<TableName>,
     /// The GTID of a source transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transaction: Option<String>,
@@ -139,6 +142,12 @@ impl Diagnostic {
     #[must_use]
     pub fn with_table(mut self, table: &TableName) -> Self {
         self.subjects.table = Some(table.clone());
+        self
+    }
+
+    #[must_use]
+    pub(crate) fn with_source_table(mut self, table: &TableName) -> Self {
+        self.subjects.source_table = Some(table.clone());
         self
     }
 

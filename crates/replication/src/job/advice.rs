@@ -96,7 +96,10 @@ fn continue_job(action: &mut ActionParts, diagnostic: &Diagnostic, spec: &JobSpe
         None if matches!(action.steps.last(), Some(ActionStep::Job { .. })) => return,
         Some(remedy @ (Remedy::Resync | Remedy::ResyncKeepingPosition | Remedy::ResyncTable)) => {
             let table = subjects.table.as_ref().filter(|_| remedy == Remedy::ResyncTable);
-            let sources = table.map(|target| source_names(&spec.tables, &spec.selection, target));
+            let sources = table.map(|target| match &subjects.source_table {
+                Some(source) => vec![source.clone()],
+                None => source_names(&spec.tables, &spec.selection, target),
+            });
             action.continuation.push(resync(spec, sources.as_deref().unwrap_or_default()));
             action.effect = resync_effect(spec, diagnostic.code, remedy == Remedy::Resync);
             // A pattern hides which source tables write to that table.

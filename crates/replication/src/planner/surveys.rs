@@ -73,6 +73,7 @@ impl PlannerEvent for RowComparison<'_> {
             has_foreign_columns,
             deletion_stop: protected.map(|rows| {
                 rows.diagnostic(&table.name)
+                    .with_source_table(&source.name)
                     .with_detail(format!("those columns are {stored}"))
             }),
             relaxable_keys: current.indexes.iter().filter(is_relaxable).cloned().collect(),
