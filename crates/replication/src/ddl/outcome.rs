@@ -21,7 +21,8 @@ use crate::stream::transaction_set::TransactionId;
 
 #[derive(Clone, Debug)]
 pub struct DdlOutcome {
-    gtid: TransactionId,
+    /// `None` if no statement has caused the change.
+    gtid: Option<TransactionId>,
     entries: Vec<Entry>,
     /// The indexes in `Progress::tables` and `Progress::copy` of the tables that left the job.
     removed: Vec<(Option<usize>, Option<usize>)>,
@@ -57,8 +58,11 @@ impl Entry {
         self.copy.as_ref().is_none_or(|row| row.is_done || row.cursor.is_some())
     }
 
-    fn is_ahead(&self, gtid: &TransactionId) -> bool {
-        self.copy.as_ref().is_some_and(|row| row.since.contains(gtid))
+    fn is_ahead(&self, gtid: Option<&TransactionId>) -> bool {
+        self.copy
+            .as_ref()
+            .zip(gtid)
+            .is_some_and(|(row, gtid)| row.since.contains(gtid))
     }
 
     /// Restarts the copy. If a fully copied table would have to be emptied, a staging table is used instead, so that readers
@@ -119,11 +123,27 @@ impl DdlOutcome {
         let indexes = (0..progress.tables.len()).filter(|at| is_concerned(&progress.tables[*at]));
         Self {
             entries: indexes.map(|at| Entry::new(progress, at)).collect(),
-            gtid: ddl.gtid.clone(),
+            gtid: Some(ddl.gtid.clone()),
             removed: Vec::new(),
             catalog: progress.catalog.clone(),
             exclusive_target_schemas: exclusive_target_schemas(progress, ddl),
         }
+    }
+
+    /// Returns the changes to `progress` that resynchronize these tables, and all that their cascades reach.
+    pub fn of_resync(progress: &Progress, names: &[TableName]) -> ProgressEdit {
+        let indexes = (0..progress.tables.len()).filter(|at| names.contains(&progress.tables[*at].name));
+        let mut outcome = Self {
+            entries: indexes.map(|at| Entry::new(progress, at)).collect(),
+            gtid: None,
+            removed: Vec::new(),
+            catalog: progress.catalog.clone(),
+            exclusive_target_schemas: BTreeSet::new(),
+        };
+        for entry in &mut outcome.entries {
+            entry.schedule_recopy(ExistingRowsAction::Compared);
+        }
+        outcome.finish(progress)
     }
 
     /// Returns the target schemas whose tables all come from the altered schema. Used for `DdlStep::AlterSchema`.
@@ -185,7 +205,7 @@ impl DdlOutcome {
 
     /// Whether the table's definition was read on the source after this schema change, and so already shows its effect.
     pub fn is_ahead(&self, name: &TableName) -> bool {
-        self.entry(name).is_some_and(|entry| entry.is_ahead(&self.gtid))
+        self.entry(name).is_some_and(|entry| entry.is_ahead(self.gtid.as_ref()))
     }
 
     /// Starts the copy of a known table from its beginning.
@@ -278,7 +298,7 @@ impl DdlOutcome {
                 parent_after(&table.name, parent)
             }))
         };
-        for entry in self.entries.iter_mut().filter(|entry| !entry.is_ahead(&self.gtid)) {
+        for entry in self.entries.iter_mut().filter(|entry| !entry.is_ahead(self.gtid.as_ref())) {
             let left_out = entry.table.map.as_ref().map_or(&[][..], |map| &map.left_out);
             let table = with_map(moved(&entry.table), wanted, left_out)?;
             mask_guard::check_remapped(&entry.table, &table).map_err(|fault| vec![fault])?;
@@ -293,7 +313,7 @@ impl DdlOutcome {
 
     /// Updates the foreign keys of other tables for the columns that `ddl` renames in `parent`.
     pub(crate) fn follow_columns(&mut self, parent: &TableName, ddl: &Ddl) {
-        let is_child = |entry: &&mut Entry| entry.table.name != *parent && !entry.is_ahead(&ddl.gtid);
+        let is_child = |entry: &&mut Entry| entry.table.name != *parent && !entry.is_ahead(Some(&ddl.gtid));
         let tables = self.entries.iter_mut().filter(is_child).map(|entry| &mut entry.table);
         for child in tables.chain(self.catalog.ghosts_mut().iter_mut().map(|ghost| &mut ghost.definition)) {
             reshape::follow_parent_columns(child, parent, &ddl.intent);

@@ -4,10 +4,7 @@
 //! when the tool performs its final rename.
 
 use peer_schema::sql::name::{TableName, helper_stem};
-use peer_schema::table::SourceTable;
 use peer_schema::table::target_table::is_own_helper_table;
-
-use crate::diagnostic::{Diagnostic, ErrorCode};
 
 /// The longest table name, in characters. The tools shorten the base table's name to fit.
 const NAME_CHARS_MAX: usize = 64;
@@ -39,32 +36,6 @@ pub fn base_tables(name: &TableName) -> Vec<TableName> {
 /// Whether this is a working table of a tool, or of another job that writes to the server.
 pub fn is_working_table(name: &TableName, exists: impl Fn(&TableName) -> bool) -> bool {
     is_own_helper_table(&name.table) || base_tables(name).iter().any(exists)
-}
-
-/// Returns a warning for each foreign key that an online schema change has left on its old table, if cascades pass through that table.
-/// The target cannot repeat those. The child is resynchronized when its key changes.
-pub fn detached_keys(tables: &[SourceTable]) -> Vec<Diagnostic> {
-    let find = |name: &TableName| tables.iter().find(|table| table.name == *name);
-    let mut warnings = Vec::new();
-    for child in tables {
-        for cascade in child.cascades.iter().filter(|cascade| cascade.is_unlogged) {
-            let base = base_tables(&cascade.parent).iter().find_map(find);
-            let Some(base) = base.filter(|base| base.has_unlogged_cascades() && find(&cascade.parent).is_none()) else {
-                continue;
-            };
-            let sentence = format!(
-                "{} misses the cascades that pass through {}, to which its foreign key `{}` refers",
-                child.name, cascade.parent, cascade.constraint
-            );
-            let fix = format!(
-                "unless the online schema change is still running, point that key at {} on the source",
-                base.name
-            );
-            let warning = Diagnostic::stating(ErrorCode::SourceTable, format!("table {}", child.name), sentence, fix);
-            warnings.push(warning.with_table(&child.name));
-        }
-    }
-    warnings
 }
 
 #[cfg(test)]

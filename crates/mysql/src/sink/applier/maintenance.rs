@@ -1,11 +1,13 @@
-//! The applier's periodic work: closing idle connections, sending heartbeats, and checking for new triggers, events and lost rows.
+//! The applier's periodic work: closing idle connections, sending heartbeats, and checking for new triggers, events, lost rows and
+//! detached keys.
 //!
 //! `applier` runs it between items and while it waits.
 
 use std::time::Duration;
 
-use peer_flow::sink::{ApplyJob, SinkMeter};
+use peer_flow::sink::{ApplyJob, Sink, SinkMeter};
 use peer_flow::timer::next_aligned;
+use peer_replication::scope::{DetachedKey, ResyncSchedule};
 use tokio::time::{Instant, sleep_until};
 
 use crate::sink::start_over::WriteHalt;
@@ -20,18 +22,24 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub(crate) struct Maintenance {
+    started_at: Instant,
     due_at: Instant,
     checked_at: Instant,
     heartbeat_at: Instant,
+    schedule: ResyncSchedule,
+    is_resync_due: bool,
 }
 
 impl Default for Maintenance {
     fn default() -> Self {
         let now = Instant::now();
         Self {
+            started_at: now,
             due_at: next_aligned(POLL_INTERVAL),
             checked_at: now,
             heartbeat_at: now,
+            schedule: ResyncSchedule::default(),
+            is_resync_due: false,
         }
     }
 }
@@ -44,6 +52,11 @@ impl Maintenance {
 
     pub(crate) fn is_due(&self) -> bool {
         Instant::now() >= self.due_at
+    }
+
+    /// Whether the tables that have a `DetachedKey` must be resynchronized now.
+    pub(crate) fn is_resync_due(&self) -> bool {
+        self.is_resync_due
     }
 
     /// Records a commit. Like a heartbeat, a commit shows other peers that the owner is alive.
@@ -70,6 +83,13 @@ impl Maintenance {
             target.table_manager().check_lost_rows(job).await?;
             self.checked_at = now;
         }
+        // In a two-way job without `reverse_job`, a resynchronization would overwrite the changes that are in transit.
+        let may_resync = !target.committer().owner().has_loop_guard() || target.conflict_state().is_paired();
+        let progress = target.progress();
+        let has_detached_keys = may_resync && !DetachedKey::all(&progress.tables).is_empty();
+        self.is_resync_due = self
+            .schedule
+            .is_due(now - self.started_at, has_detached_keys, progress.is_copied());
         if now - self.heartbeat_at >= QUIET_MAX && meter.is_source_healthy() {
             target.committer().owner().send_heartbeat();
             self.heartbeat_at = now;

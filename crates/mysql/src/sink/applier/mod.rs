@@ -65,6 +65,10 @@ impl<'a> Applier<'a> {
             if self.pipeline.job().ends_with_copy(self.pipeline.progress()) && self.pipeline.progress().is_copied() {
                 return Err(FlowError::Completed.into());
             }
+            if self.pipeline.maintenance().is_resync_due() {
+                Box::pin(schema_changes::resync_detached_children(&mut self.pipeline)).await?;
+                return Ok(StreamEnd::SchemaChanged);
+            }
             let has_caught_up = items.is_empty() && !items.is_closed();
             self.pipeline.submit_due(&items).await?;
             if has_caught_up && self.pipeline.target().has_online_work() && !stop.is_cancelled() {

@@ -10,7 +10,7 @@ use peer_flow::error::FlowError;
 use peer_flow::sink::{ApplyJob, ItemReceiver, ReceivedItem, Sink, SinkMeter, SinkReporter};
 use peer_replication::apply::{ChangeTally, Group, Grouper};
 use peer_replication::job::Risk;
-use peer_replication::scope::detached_keys;
+use peer_replication::scope::DetachedKey;
 use peer_replication::stream::{BinlogPosition, Chunk, CopyRow, Progress, TransactionSet, TxnPart};
 use peer_schema::table::SchemaId;
 use tokio_util::sync::CancellationToken;
@@ -358,9 +358,10 @@ impl<'a> ApplyPipeline<'a> {
         self.report
             .meter()
             .set_tables(&self.target.progress().tables, |table| table.contract().kind());
+        let keys = DetachedKey::all(&self.target.progress().tables);
         self.report
             .meter()
-            .set_table_warnings(detached_keys(&self.target.progress().tables));
+            .set_table_warnings(keys.iter().map(DetachedKey::warning).collect());
     }
 
     pub(super) fn count_changes(&self, tally: &ChangeTally) {

@@ -1,13 +1,14 @@
 //! Applies changes to the definitions of tables, and to the job's selection of tables. Nothing may be in flight.
 
 use peer_flow::error::FlowError;
-use peer_replication::ddl::DdlAction;
 use peer_replication::ddl::takeover::ApprovalReason;
+use peer_replication::ddl::{DdlAction, DdlOutcome};
 use peer_replication::diagnostic::ErrorCode;
 use peer_replication::ids::Seq;
 use peer_replication::job::skip::ddl_without_effect;
 use peer_replication::planner::{DdlMode, DdlRequest};
 use peer_replication::redactable;
+use peer_replication::scope::DetachedKey;
 use peer_replication::stream::{CopyRow, Ddl, ListEdit, Resumption, ScopeChange, TransactionSet};
 use peer_schema::table::SourceTable;
 use tokio_util::sync::CancellationToken;
@@ -67,6 +68,29 @@ pub(super) async fn change_schema(
     if !stop.is_cancelled() {
         pipeline.report().resume(Resumption::new(pipeline.progress(), tables));
     }
+    Ok(())
+}
+
+/// Starts the resynchronization of the tables that have a `DetachedKey`. The stream must end afterwards.
+pub(super) async fn resync_detached_children(pipeline: &mut ApplyPipeline<'_>) -> Result<(), StreamHalt> {
+    pipeline.commit_all().await?;
+    pipeline.commit_empty().await?;
+    let keys = DetachedKey::all(&pipeline.progress().tables);
+    let children: Vec<_> = keys.iter().map(|key| key.child.clone()).collect();
+    let edit = DdlOutcome::of_resync(pipeline.progress(), &children);
+    let changed: Vec<usize> = edit.tables.changed().map(|(at, _)| at).collect();
+    let committer = pipeline.target().committer();
+    let mut next = committer.committed().next();
+    next.edit = Some(Box::new(edit));
+    committer.commit(&[], next, 0).await?;
+    for table in &children {
+        info!(%table, "resynchronizing a table whose foreign key refers to the old table of an online schema change");
+    }
+    pipeline.refresh_tables(&changed).await?;
+    pipeline
+        .meter()
+        .started(&TransactionSet::default(), &pipeline.progress().copy);
+    pipeline.report_commit(&TransactionSet::default(), 0, 0, None);
     Ok(())
 }
 
