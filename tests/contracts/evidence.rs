@@ -327,6 +327,26 @@ fn p15_staging_table_does_not_replace_a_table_that_was_altered_meanwhile() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn p15_first_foreign_row_survives_a_swap_that_waits_for_its_transaction() {
+    let cluster = cluster_with(
+        "lateswap",
+        &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"],
+        "where = \"id < 100\"",
+    );
+    cluster.start_job();
+    let writer = cluster.locked("BEGIN; SELECT id FROM {}.t WHERE id = 1 FOR UPDATE");
+    alter_online(&cluster, "t", "MODIFY id INT UNSIGNED NOT NULL");
+    await_statement(&cluster, "RENAME TABLE");
+    writer.commit(&cluster.expand("INSERT INTO {}.t VALUES (900, 'z', 1)"));
+    let fix = PrintedFix::await_for(&cluster, "PEER1315");
+    cluster.await_rows(servers().target, "1a,900z");
+    fix.recover(&cluster);
+    assert_rows(&cluster, "1a");
+    assert_eq!(cluster.target_number("SELECT MAX(id) FROM {}_before_peer.t"), 900);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn p15_first_foreign_row_survives_a_statement_that_it_has_queued_behind() {
     let cluster = cluster_with(
         "queued",

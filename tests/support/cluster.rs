@@ -32,6 +32,14 @@ pub struct LockGuard {
     runtime: Handle,
 }
 
+impl LockGuard {
+    /// Ends the transaction with one more statement.
+    pub fn commit(mut self, sql: &str) {
+        let conn = self.conn.as_mut().expect("not dropped yet");
+        self.runtime.block_on(conn.query_drop(format!("{sql}; COMMIT"))).expect(sql);
+    }
+}
+
 impl Drop for LockGuard {
     fn drop(&mut self) {
         let conn = self.conn.take().expect("dropped once");

@@ -110,7 +110,10 @@ impl PlannerEvent for StagingEnd<'_> {
             safeguards::require_no_outside_rows(draft, &table)?;
             require_unaltered(draft, &table)?;
         }
-        draft.push(Step::SwapStagingTable(table.target_name().clone()))?;
+        draft.push(Step::SwapStagingTable {
+            table: table.target_name().clone(),
+            guard: safeguards::outside_rows(draft, &table)?.map(Box::new),
+        })?;
         table.state.is_staged = false;
         table.state.guards_foreign_values = false;
         table.state.foreign_indexes.clear();

@@ -42,7 +42,7 @@ pub use expectation::Expectation;
 pub use facts::{Question, Refusal, RowProbe, TargetFacts};
 pub use plan::{Halt, PlanNote, TargetPlan, TargetSettings};
 pub use schema_change::{DdlMode, DdlRequest, RebuildStart, SchemaChange};
-pub use step::{Notice, Step, TableAlteration};
+pub use step::{Notice, RowGuard, Step, TableAlteration};
 pub use stops::{ProtectedRows, lost_rows_diagnostic, missed_drop_diagnostic, require_features, schema_change_diagnostic};
 pub use surveys::{ContractReview, KeyCollision, RepairLimits, RowComparison};
 pub use table_set::TableSetChange;

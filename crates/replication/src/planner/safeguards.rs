@@ -1,18 +1,21 @@
 //! Finds what a change would discard although the source cannot restore it, and words the stops that protect such data.
 
+use itertools::Itertools;
 use peer_schema::definition::{ColumnDefinition, ServerVersion, TableChange, TableDefinition, sql_mode, unportable_columns};
 use peer_schema::filter::RowFilter;
 use peer_schema::quote;
 use peer_schema::sql::name::{TableName, has_name};
+use peer_schema::table::target_table::retired_name;
 use peer_schema::table::{SourceTable, TargetRole};
 
 use crate::contract::{ForeignParts, RowSet, SurplusRows, affected_by_gap, holds_only_current_rows, surplus_rows};
 use crate::diagnostic::redactable::Redactable;
 use crate::diagnostic::{Action, Remedy, backup_name};
 use crate::planner::draft::Draft;
-use crate::planner::plan::{Halt, Planned};
+use crate::planner::plan::{Halt, Planned, gather};
 use crate::planner::reconciliation::ColumnConflict;
 use crate::planner::rules::Tenancy;
+use crate::planner::step::RowGuard;
 use crate::planner::stops::unsuitable;
 use crate::planner::writers::{self, Writer, next_recreation};
 
@@ -47,22 +50,32 @@ pub(super) fn may_replace(table: &SourceTable, tenancy: Tenancy, foreign: &Forei
     tenancy.is_replaceable() && discarded_by_replacement(table, foreign, server).is_none()
 }
 
-/// Stops if the live table has received a row outside the job's boundary while its staging table was filled.
-pub(super) fn require_no_outside_rows(draft: &Draft<'_>, table: &SourceTable) -> Planned<()> {
+/// Returns the rows outside the job's boundary in the live table of a staged table; `None` if it has no boundary, or does not exist.
+pub(super) fn outside_rows(draft: &Draft<'_>, table: &SourceTable) -> Planned<Option<RowGuard>> {
     let name = table.target_name();
     let Some(replaced) = &table.state.replaced_rows else {
-        return Ok(());
+        return Ok(None);
     };
-    let Some(live) = draft.definition(name)? else {
-        return Ok(());
+    // An earlier owner may have swapped the tables already.
+    let live = match draft.definition(&retired_name(name))? {
+        None => draft.definition(name)?,
+        retired => retired,
     };
+    let Some(live) = live else { return Ok(None) };
     let filter = RowFilter::new(replaced, &SourceTable::defined(name.clone(), live));
-    let replaced = filter.map_or(RowSet::Empty, |filter| RowSet::matching(replaced, &filter));
-    if !draft.may_have_rows(name, replaced.complement())? {
-        return Ok(());
-    }
     let expected = "only the job's rows, because a new copy is about to replace the table";
-    Err(unsuitable(name, "rows outside the job's `where`", expected, move_to_backup(draft, name)?).into())
+    Ok(Some(RowGuard {
+        rows: filter.map_or(RowSet::All, |filter| RowSet::matching(replaced, &filter).complement()),
+        stop: unsuitable(name, "rows outside the job's `where`", expected, move_to_backup(draft, name)?),
+    }))
+}
+
+/// Stops if the live table has received a row outside the job's boundary while its staging table was filled.
+pub(super) fn require_no_outside_rows(draft: &Draft<'_>, table: &SourceTable) -> Planned<()> {
+    match outside_rows(draft, table)? {
+        Some(guard) if draft.may_have_rows(table.target_name(), guard.rows.clone())? => Err(guard.stop.into()),
+        _ => Ok(()),
+    }
 }
 
 /// Describes what a gap in the changes of `name` could destroy (docs/algorithms/contracts.md#gaps); `None` if a resynchronization is
@@ -73,38 +86,44 @@ pub(super) fn at_risk_in_gap(
     name: &TableName,
     successor: Option<&SourceTable>,
 ) -> Planned<Option<String>> {
-    for table in affected_by_gap(tables, name) {
-        let target = table.target_name();
-        let is_dropped = successor.is_none() && table.name == *name;
-        let successor = successor.filter(|next| next.name == table.name).unwrap_or(table);
-        if !holds_only_current_rows(table) || !holds_only_current_rows(successor) {
-            return Ok(Some(format!(
-                "inserts and deletes that {target} can get only from the binary log"
-            )));
-        }
-        if !draft.settings.on_ddl.applies_all() {
-            return Ok(Some(format!("what `on_ddl` protects in {target}")));
-        }
-        // The live table has been given up already.
-        if table.state.is_staged {
-            continue;
-        }
-        let current = draft.definition(target)?.unwrap_or_default();
-        let given = [table, successor].map(|table| table.live_target_definition().translated(draft.settings.server));
-        let foreign = ForeignParts::new(table, &current, &given.each_ref());
-        let column = foreign
-            .stored_columns(&current)
-            .next()
-            .map(|column| format!("the values in column `{column}`"));
-        let index = foreign.indexes.first().map(|index| format!("index `{index}`"));
-        if let Some(part) = column.or(index).or(foreign.lost_by_staging.filter(|_| is_dropped)) {
-            return Ok(Some(format!("{part} of {target}, which only the target has")));
-        }
-        if is_dropped && surplus_rows(table) == SurplusRows::Unconfirmed {
-            return Ok(Some(format!("any rows of {target} that the job has not written")));
-        }
+    let risks = gather(affected_by_gap(tables, name).into_iter().map(|table| {
+        let successor = if table.name == *name { successor } else { Some(table) };
+        at_risk_in_table(draft, table, successor)
+    }))?;
+    let risks = risks.into_iter().flatten().join(", and ");
+    Ok((!risks.is_empty()).then_some(risks))
+}
+
+fn at_risk_in_table(draft: &Draft<'_>, table: &SourceTable, successor: Option<&SourceTable>) -> Planned<Option<String>> {
+    let target = table.target_name();
+    let is_dropped = successor.is_none();
+    let successor = successor.filter(|next| next.name == table.name).unwrap_or(table);
+    if !holds_only_current_rows(table) || !holds_only_current_rows(successor) {
+        return Ok(Some(format!(
+            "inserts and deletes that {target} can get only from the binary log"
+        )));
     }
-    Ok(None)
+    if !draft.settings.on_ddl.applies_all() {
+        return Ok(Some(format!("what `on_ddl` protects in {target}")));
+    }
+    // The live table has been given up already.
+    if table.state.is_staged {
+        return Ok(None);
+    }
+    let current = draft.definition(target)?.unwrap_or_default();
+    let given = [table, successor].map(|table| table.live_target_definition().translated(draft.settings.server));
+    let foreign = ForeignParts::new(table, &current, &given.each_ref());
+    let columns = foreign
+        .stored_columns(&current)
+        .map(|column| format!("column `{column}`"))
+        .join(" and ");
+    let values = (!columns.is_empty()).then(|| format!("the values in {columns}"));
+    let index = foreign.indexes.first().map(|index| format!("index `{index}`"));
+    if let Some(part) = values.or(index).or(foreign.lost_by_staging.filter(|_| is_dropped)) {
+        return Ok(Some(format!("{part} of {target}, which only the target has")));
+    }
+    let is_unconfirmed = is_dropped && surplus_rows(table) == SurplusRows::Unconfirmed;
+    Ok(is_unconfirmed.then(|| format!("any rows of {target} that the job has not written")))
 }
 
 /// Describes a target table for a message, as in "shop.t (archive) also has rows from table shop.u of this job".

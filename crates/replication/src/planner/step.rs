@@ -10,6 +10,7 @@ use peer_schema::table::TargetTable;
 use crate::contract::RowSet;
 use crate::ddl::rebuild::RebuildDefinitions;
 use crate::ddl::takeover::JournalEntry;
+use crate::diagnostic::Diagnostic;
 use crate::ids::JobId;
 use crate::planner::expectation::Expectation;
 
@@ -93,7 +94,10 @@ pub enum Step {
         children: Vec<TargetTable>,
     },
     /// Replaces the table with its staging table, if that still exists.
-    SwapStagingTable(TableName),
+    SwapStagingTable {
+        table: TableName,
+        guard: Option<Box<RowGuard>>,
+    },
     /// Drops the staging table of this table.
     DropStagingTable(TableName),
     /// Adds those of the table's constraints that it lacks and accepts.
@@ -114,6 +118,14 @@ pub enum Step {
         preserved: Vec<String>,
         time_us: u64,
     },
+}
+
+/// The rows that a replaced table must not have. An application may write one after the planner's search, so the table is searched
+/// again once it has lost its name. If it has such a row, the swap is undone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RowGuard {
+    pub rows: RowSet,
+    pub stop: Diagnostic,
 }
 
 /// What one writer of a target table tells the others, whose contracts it cannot amend without their fences.
@@ -177,7 +189,7 @@ pub enum Destruction<'a> {
 impl Step {
     pub fn destroys(&self) -> Vec<Destruction<'_>> {
         match self {
-            Self::DropTable(table) | Self::SwapStagingTable(table) => vec![Destruction::Table(table)],
+            Self::DropTable(table) | Self::SwapStagingTable { table, .. } => vec![Destruction::Table(table)],
             Self::Truncate(table) | Self::Empty(table) => vec![Destruction::Rows(table, &RowSet::All)],
             Self::DeleteRows { table, rows } => vec![Destruction::Rows(table, rows)],
             Self::Alter(alteration) | Self::SwapRebuiltTable(alteration) => {
@@ -238,7 +250,7 @@ impl Step {
             | Self::RaiseCounter { table, .. }
             | Self::RestoreForeignKey { table, .. }
             | Self::RepointForeignKey { table, .. }
-            | Self::SwapStagingTable(table)
+            | Self::SwapStagingTable { table, .. }
             | Self::DropStagingTable(table)
             | Self::DropTable(table)
             | Self::Truncate(table)
@@ -299,7 +311,7 @@ impl fmt::Display for Step {
             Self::RestoreForeignKey { table, key } => write!(f, "restore foreign key {} of {table}", key.name),
             Self::RepointForeignKey { table, old, .. } => write!(f, "update foreign key {} of {table}", old.name),
             Self::UpdateReferences { parent, .. } => write!(f, "update the foreign keys that refer to {parent}"),
-            Self::SwapStagingTable(table) => write!(f, "replace {table} with its staging table"),
+            Self::SwapStagingTable { table, .. } => write!(f, "replace {table} with its staging table"),
             Self::DropStagingTable(table) => write!(f, "drop the staging table of {table}"),
             Self::RestoreConstraints(table) => write!(f, "restore the constraints of {}", table.name),
             Self::DropTable(table) => write!(f, "drop {table}"),

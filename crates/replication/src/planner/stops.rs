@@ -59,8 +59,8 @@ pub enum ProtectedRows {
     Gained,
     /// Differing rows in a keyless table that has columns of its own.
     Irreplaceable,
-    /// Rows that a schema change has removed from the source, in a table that has columns of its own.
-    Annotated,
+    /// Rows that the source has lost in a schema change or a skipped part of the log, in a table that has columns of its own.
+    WithForeignValues,
     /// Rows outside the boundary that have the keys of source rows.
     Outside,
 }
@@ -83,8 +83,8 @@ impl ProtectedRows {
                 "a key, by which the rows can be updated in place",
                 "First save the values of those columns.",
             ),
-            Self::Annotated => (
-                "rows whose keys the source lacks after a schema change, and whose deletion would discard the columns that only the target has",
+            Self::WithForeignValues => (
+                "rows whose keys the source lacks after a schema change or a gap in the log, and whose deletion would discard the columns that only the target has",
                 "the same keys as before",
                 "First save those columns of all rows.",
             ),

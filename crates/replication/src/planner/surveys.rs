@@ -59,12 +59,11 @@ impl PlannerEvent for RowComparison<'_> {
         let stored = foreign.stored_columns(&current).filter(|name| !is_of_shard(name));
         let stored = stored.map(|name| format!("`{name}`")).join(", ");
         let surplus_rows = surplus_rows(&source);
+        let is_guarded = source.state.guards_foreign_values;
         let protected = match table.key {
-            _ if stored.is_empty() || source.state.resync_command == Some(ResyncCommand::Explicit) => None,
+            _ if stored.is_empty() || !is_guarded && source.state.resync_command == Some(ResyncCommand::Explicit) => None,
             None => Some(ProtectedRows::Irreplaceable),
-            Some(_) => {
-                (source.state.guards_foreign_values && surplus_rows == SurplusRows::Deleted).then_some(ProtectedRows::Annotated)
-            }
+            Some(_) => (is_guarded && surplus_rows == SurplusRows::Deleted).then_some(ProtectedRows::WithForeignValues),
         };
         Ok(RepairLimits {
             surplus_rows,

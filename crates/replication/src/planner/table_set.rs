@@ -306,6 +306,7 @@ impl TableSetChange {
         if is_requested {
             table.amend_contract(|history| history.confirm(draft.settings.existing_rows.may_have_missed_truncate));
         }
+        table.state.guards_foreign_values = self.guards_foreign_values(draft.settings, known);
         let start = resync::prepare(draft, Some(known), table, others)?;
         table.state.resync_command = Some(if is_requested {
             ResyncCommand::Explicit
@@ -313,6 +314,15 @@ impl TableSetChange {
             ResyncCommand::JobUpdate
         });
         Ok(start)
+    }
+
+    /// A skipped part of the log may hide a swap. Only a request that names the table gives up the values, because a request for all
+    /// tables may be the fix of another table's stop.
+    fn guards_foreign_values(&self, settings: &TargetSettings, known: &SourceTable) -> bool {
+        let skips_log = self.update.as_ref().is_some_and(|change| change.restart.is_some());
+        let scopes = self.before.scope.as_ref().zip(self.update.as_ref());
+        let is_named = scopes.is_some_and(|(scope, change)| scope.lacks_request_by_name(&change.scope, &known.name));
+        skips_log && !settings.on_ddl.applies_explicitly(DdlKind::RenameTable) || known.state.guards_foreign_values && !is_named
     }
 }
 

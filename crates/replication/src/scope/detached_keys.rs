@@ -12,6 +12,8 @@ use crate::scope::online_tool::base_tables;
 
 /// The shortest pause before a resynchronization. The tool has usually moved the key by then.
 const PAUSE_MIN: Duration = Duration::from_secs(15);
+/// The longest pause. The copy that precedes it may have been that of another table.
+const PAUSE_MAX: Duration = Duration::from_hours(1);
 /// How many times longer a pause is than the resynchronization before it. This limits the load on both servers.
 const PAUSE_FACTOR: u32 = 9;
 
@@ -65,9 +67,8 @@ impl ResyncSchedule {
         self.detached_at = has_detached_keys.then(|| self.detached_at.unwrap_or(now));
         self.copied_at = (has_detached_keys && is_copied).then(|| self.copied_at.unwrap_or(now));
         let times = self.detached_at.zip(self.copied_at);
-        times.is_some_and(|(detached_at, copied_at)| {
-            now >= copied_at + PAUSE_MIN.max(copied_at.saturating_sub(detached_at) * PAUSE_FACTOR)
-        })
+        let pause = |copying: Duration| (copying * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+        times.is_some_and(|(detached_at, copied_at)| now >= copied_at + pause(copied_at.saturating_sub(detached_at)))
     }
 }
 
@@ -76,11 +77,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resynchronizations_take_at_most_a_tenth_of_the_time() {
-        for (detached, copied, due) in [(0, 0, 15), (0, 1, 16), (0, 10, 100), (50, 0, 65), (50, 60, 150)] {
+    fn pause_grows_with_the_last_resynchronization_within_bounds() {
+        for (detached, copied, due) in [
+            (0, 0, 15),
+            (0, 1, 16),
+            (0, 10, 100),
+            (50, 0, 65),
+            (50, 60, 150),
+            (0, 1000, 4600),
+        ] {
             let mut schedule = ResyncSchedule::default();
             let is_due = |second: &u64| schedule.is_due(Duration::from_secs(*second), *second >= detached, *second >= copied);
-            assert_eq!((0..1000).find(is_due), Some(due));
+            assert_eq!((0..9000).find(is_due), Some(due));
         }
     }
 }

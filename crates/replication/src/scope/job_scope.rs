@@ -214,7 +214,12 @@ impl JobScope {
 
     /// Whether `next` has a newer resync request for the table than this scope has.
     pub fn is_older(&self, next: &Self, table: &TableName) -> bool {
-        self.lacks_request(next, &table.to_string()) || self.lacks_request(next, ALL_TABLES)
+        self.lacks_request_by_name(next, table) || self.lacks_request(next, ALL_TABLES)
+    }
+
+    /// Like `is_older`, but only for a request that names the table.
+    pub(crate) fn lacks_request_by_name(&self, next: &Self, table: &TableName) -> bool {
+        self.lacks_request(next, &table.to_string())
     }
 
     fn lacks_request(&self, next: &Self, key: &str) -> bool {

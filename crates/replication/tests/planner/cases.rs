@@ -233,6 +233,45 @@ fn swap_does_not_ask_if_all_rows_stay_or_on_ddl_approves_it() {
     }
 }
 
+#[test]
+fn resync_over_a_missed_swap_asks_before_it_deletes_a_row_with_a_foreign_column() {
+    let mut world = swapping("\"apply\"", SWAP_NAMES[0], 2);
+    world.purge_log();
+    let stop = world.settle(true).unwrap();
+    assert_eq!(stop.remedy, Some(Remedy::Resync));
+    world.follow(&stop);
+    assert!(world.settle(true).is_some(), "{}", world.history());
+    // The fix of another table's stop may be to resynchronize all tables.
+    world.request_resync();
+    let stop = world.settle(true).unwrap_or_else(|| panic!("{}", world.history()));
+    assert!(stop.text.contains("`c`"), "{}", stop.text);
+    assert_eq!(world.target_tables()["t"].rows[0]["c"], 7);
+    world.follow(&stop);
+    assert_eq!(values_after(&mut world, &[ddl("DROP TABLE stale")]), [None]);
+}
+
+#[test]
+fn first_foreign_row_survives_a_swap_although_the_search_has_missed_it() {
+    let row = |id| Row::from([("id".into(), id)]);
+    let mut world = World::new(Crashes::AfterEachStep);
+    assert!(world.on_source(&ddl("CREATE TABLE t (id INT NOT NULL, PRIMARY KEY (id))")));
+    assert!(world.on_source(&Statement::Insert("t".into(), row(1))));
+    world.submit(&Setup {
+        ownership: Ownership::Condition,
+        ..Setup::all().remove(0)
+    });
+    assert!(world.settle(true).is_none());
+    world.write_late(Statement::Insert("t".into(), row(200)));
+    assert!(world.on_source(&ddl("CREATE TABLE fresh (id SMALLINT NOT NULL, PRIMARY KEY (id))")));
+    assert!(world.on_source(&ddl("RENAME TABLE t TO stale, fresh TO t")));
+    let stop = world.settle(true).unwrap_or_else(|| panic!("{}", world.history()));
+    world.follow(&stop);
+    assert!(world.settle(true).is_none(), "{}", world.history());
+    let tables = world.target_tables();
+    assert_eq!(tables["t"].rows, []);
+    assert_eq!(tables["_before_peer.t"].rows, [row(1), row(200)]);
+}
+
 /// Starts an archive, and deletes its row 1, in which `b` is 5 and `c` is NULL.
 fn archive() -> World {
     let mut world = World::new(Crashes::AfterEachStep);

@@ -24,8 +24,8 @@ pub struct TableState {
     /// The command that caused the table's last resynchronization; `None` if a schema change did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resync_command: Option<ResyncCommand>,
-    /// While the table is resynchronized for a schema change: whether nobody has asked to delete the rows that the source now lacks, so
-    /// that their values in the target's own columns need an operator's consent.
+    /// While the table is resynchronized: whether the source may have moved the rows that it lacks, rather than deleted them. Deleting
+    /// their values in the target's own columns then needs an operator's consent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub guards_foreign_values: bool,
     /// The indexes that only the target has, and that its staging table must therefore get too.

@@ -118,7 +118,7 @@ impl Executor {
                 parent,
                 replacement,
             )),
-            Step::SwapStagingTable(table) => Box::pin(staging::swap(session, meta, table)),
+            Step::SwapStagingTable { table, guard } => Box::pin(staging::swap(session, meta, table, guard.as_deref())),
             Step::DropStagingTable(table) => Box::pin(staging::abandon(session, meta, table)),
             Step::RestoreConstraints(table) => Box::pin(staging::restore_constraints(session, table)),
             Step::DropTable(table) => Box::pin(create::drop_table(session, meta, table)),

@@ -4,6 +4,7 @@
 //! Every function can be repeated after a crash (docs/algorithms/copy.md#staging).
 
 use peer_replication::diagnostic::{Action, Disposition};
+use peer_replication::planner::RowGuard;
 use peer_schema::definition::{CheckConstraint, ForeignKey, TableDefinition};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
@@ -16,6 +17,7 @@ use crate::schema::inspect::{self, table_exists};
 use crate::session::Session;
 use crate::sink::ddl::foreign_keys;
 use crate::sink::ownership::meta::Meta;
+use crate::sink::tables::facts::has_rows_where;
 use crate::sink::tables::{create, ddl_session};
 
 /// Creates the staging table for the target table `wanted`. See `Step::CreateStagingTable`.
@@ -78,7 +80,7 @@ async fn drop_constraints(session: &mut Session, wanted: &TargetTable, live: &Ta
 }
 
 /// Replaces the live table with its complete staging table.
-pub(super) async fn swap(session: &mut Session, meta: &Meta, live: &TableName) -> Result<(), Error> {
+pub(super) async fn swap(session: &mut Session, meta: &Meta, live: &TableName, guard: Option<&RowGuard>) -> Result<(), Error> {
     let staging = staging_name(live);
     let retired = retired_name(live);
     if table_exists(session, &staging).await? {
@@ -90,6 +92,19 @@ pub(super) async fn swap(session: &mut Session, meta: &Meta, live: &TableName) -
         };
         let sql = format!("RENAME TABLE {retire}{} TO {}", quote::table(&staging), quote::table(live));
         ddl_session::statement(session, &sql, &[live]).await?;
+    }
+    if let Some(guard) = guard
+        && table_exists(session, &retired).await?
+        && has_rows_where(session, &retired, &guard.rows.sql()).await?
+    {
+        let [name, staging, retired] = [live, &staging, &retired].map(quote::table);
+        ddl_session::statement(
+            session,
+            &format!("RENAME TABLE {name} TO {staging}, {retired} TO {name}"),
+            &[live],
+        )
+        .await?;
+        return Err(Error::stopped(guard.stop.clone()));
     }
     discard(session, meta, live, &retired).await
 }

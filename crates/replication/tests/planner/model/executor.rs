@@ -11,6 +11,7 @@ use peer_schema::definition::sql_mode;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::target_table::staging_name;
 
+use super::super::scenario::Statement;
 use super::condition::contains;
 use super::database::{Database, NO_SUCH_TABLE};
 use crate::support::random::Random;
@@ -47,6 +48,8 @@ pub struct Target {
     executed: Vec<Step>,
     /// The plans and stops so far.
     pub history: Vec<String>,
+    /// What an application does between the planner's last question and the swap of a staging table.
+    pub late_write: Option<Statement>,
 }
 
 enum Failure {
@@ -62,6 +65,7 @@ impl Target {
             crashes,
             executed: Vec::new(),
             history: Vec::new(),
+            late_write: None,
         }
     }
 
@@ -208,6 +212,9 @@ impl Target {
                 .map(|(_, table)| table.rows.len() * table.definition.columns.len())
                 .sum()
         };
+        if let Some(write) = self.late_write.take_if(|_| matches!(step, Step::SwapStagingTable { .. })) {
+            self.database.execute(&write).unwrap();
+        }
         let before = cells(&self.database);
         self.execute(settings, step)?;
         assert!(
@@ -272,7 +279,13 @@ impl Target {
                 database.rename(pairs)?;
                 self.record(&settings.job).is_renamed = true;
             }
-            Step::SwapStagingTable(table) => {
+            Step::SwapStagingTable { table, guard } => {
+                if let Some((guard, live)) = guard.as_ref().zip(database.tables.get(table))
+                    && database.tables.contains_key(&staging_name(table))
+                    && live.rows.iter().any(|row| contains(&guard.rows, live, row))
+                {
+                    return Err(Failure::Unexpected(guard.stop.clone()));
+                }
                 if let Some(staging) = database.tables.remove(&staging_name(table)) {
                     database.tables.insert(table.clone(), staging);
                 }

@@ -17,6 +17,8 @@ pub struct World {
     sinks: Vec<Sink>,
     /// Whether the operator has taken a table away from its writers.
     has_moved_table: bool,
+    /// The table that the last stop's fix names with `--table`.
+    named_table: Option<String>,
 }
 
 impl World {
@@ -26,6 +28,7 @@ impl World {
             target: Target::new(crashes),
             sinks: Vec::new(),
             has_moved_table: false,
+            named_table: None,
         }
     }
 
@@ -40,9 +43,15 @@ impl World {
         assert!(matches!(outcome, Err(Interruption::Crash)), "{}", self.history());
     }
 
+    /// Runs a statement on the target just before the next swap, too late for the planner to see its effect.
+    pub fn write_late(&mut self, statement: Statement) {
+        self.target.late_write = Some(statement);
+    }
+
     fn stop(&mut self, job: usize, diagnostic: &Diagnostic) -> Stop {
         let is_damage = [ErrorCode::RowConflict, ErrorCode::TargetTableMissing].contains(&diagnostic.code);
         assert!(self.has_moved_table || !is_damage, "{}", diagnostic.one_line().reveal());
+        self.named_table = diagnostic.subjects.source_table.as_ref().map(ToString::to_string);
         let text = format!(
             "job{job}: {}; {}",
             diagnostic.one_line().reveal(),
@@ -122,7 +131,9 @@ impl Testbed for World {
             None | Some(Remedy::Approve | Remedy::Confirm) => sink.restarts += 1,
             Some(Remedy::Skip) => drop(sink.skipped.insert(gtid(sink.position))),
             Some(Remedy::Resync) => sink.request_resync(ALL_TABLES, true),
-            Some(Remedy::ResyncTable | Remedy::ResyncKeepingPosition) => sink.request_resync(ALL_TABLES, false),
+            Some(Remedy::ResyncTable | Remedy::ResyncKeepingPosition) => {
+                sink.request_resync(self.named_table.as_deref().unwrap_or(ALL_TABLES), false)
+            }
             Some(other) => panic!("no sequence can cause {other:?}"),
         }
     }
