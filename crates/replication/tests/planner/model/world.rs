@@ -53,9 +53,10 @@ impl World {
         assert!(self.has_moved_table || !is_damage, "{}", diagnostic.one_line().reveal());
         self.named_table = diagnostic.subjects.source_table.as_ref().map(ToString::to_string);
         let text = format!(
-            "job{job}: {}; {}",
+            "job{job}: {}; {} {}",
             diagnostic.one_line().reveal(),
-            diagnostic.fix.sentence().reveal()
+            diagnostic.fix.sentence().reveal(),
+            self.named_table.as_deref().unwrap_or_default()
         );
         self.target.history.push(format!("stop of {text}\n"));
         let sql = diagnostic.fix.lines().into_iter().filter_map(|line| match line {
