@@ -5,6 +5,11 @@ use crate::advice::printed_fix::PrintedFix;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{servers, start_series};
 
+const FOREIGN_COLUMNS: [&str; 2] = [
+    "ALTER TABLE {}.middle ADD remark INT DEFAULT 7",
+    "ALTER TABLE {}.t ADD note INT DEFAULT 7",
+];
+
 /// Starts a job over the chain `top`, `middle` and `t`, each with the rows 1 and 2.
 fn chain(name: &str, rule: &str) -> TestCluster {
     let source = start_series("8.0", name, &[]);
@@ -37,6 +42,8 @@ fn p1_cascade_through_the_old_table_of_an_online_change_reaches_its_child() {
     assert!(warns(), "{:#}", cluster.status());
     cluster.on_source(&["DELETE FROM {}.top WHERE id = 3"]);
     cluster.await_rows(servers().target, "1a,2b");
+    let alerts = String::from_utf8(cluster.peers.any().cli(&["alerts"]).stdout).unwrap();
+    assert!(!alerts.contains("former primary"), "{alerts}");
     cluster.on_source(&[
         "USE {}",
         "DELETE FROM top WHERE id = 2",
@@ -63,25 +70,19 @@ fn p1_parent_that_is_renamed_to_another_rule_keeps_its_children() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn p15_swap_of_a_parent_and_its_child_names_the_foreign_columns_of_both() {
-    let cluster = chain("bothswapped", "");
-    cluster.on_target(&[
-        "ALTER TABLE {}.middle ADD remark INT DEFAULT 7",
-        "ALTER TABLE {}.t ADD note INT DEFAULT 7",
-    ]);
-    cluster.job_command("pause");
-    cluster.on_source(&[
+fn p15_resync_over_the_swap_of_a_parent_and_its_child_names_the_foreign_columns_of_both() {
+    let cluster = chain("bothswapped", "table = '/top|middle|t/'");
+    cluster.on_target(&FOREIGN_COLUMNS);
+    cluster.run_while_paused(&[
         "USE {}",
-        "CREATE DATABASE {}_other",
-        "CREATE TABLE {}_other.new_middle LIKE middle",
-        "CREATE TABLE {}_other.new_t LIKE t",
-        "INSERT INTO {}_other.new_middle VALUES (1); INSERT INTO {}_other.new_t VALUES (1, 'a')",
-        "RENAME TABLE middle TO {}_other.middle, {}_other.new_middle TO middle",
-        "RENAME TABLE t TO {}_other.t, {}_other.new_t TO t",
+        "CREATE TABLE fresh LIKE middle; INSERT INTO fresh VALUES (1)",
+        "RENAME TABLE middle TO stale, fresh TO middle",
+        "CREATE TABLE fresh (id INT PRIMARY KEY, v CHAR(1), FOREIGN KEY (id) REFERENCES middle (id) ON DELETE CASCADE)",
+        "INSERT INTO fresh VALUES (1, 'a')",
+        "RENAME TABLE t TO stale_child, fresh TO t",
+        "DROP TABLE stale_child, stale",
     ]);
-    cluster.job_command("resume");
-    let stop = cluster.await_failure("PEER1318").to_string();
-    assert!(stop.contains("`remark`") && stop.contains("`note`"), "{stop}");
+    cluster.await_failure("PEER1362");
     cluster.cli(&["resync", &cluster.job.name, "--yes"]);
     for (table, column) in [("middle", "`remark`"), ("t", "`note`")] {
         let stop = cluster.await_status("the job names the column", |status| {
@@ -95,4 +96,18 @@ fn p15_swap_of_a_parent_and_its_child_names_the_foreign_columns_of_both() {
         PrintedFix::await_for(&cluster, "PEER1315").paste(&cluster);
     }
     assert_rows(&cluster, "1a");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_gap_of_a_parent_names_the_foreign_columns_of_its_child_too() {
+    let cluster = chain("parentgap", "");
+    cluster.on_target(&FOREIGN_COLUMNS);
+    // The job does not understand the first statement, and finds the effect of the second when it looks the table up.
+    cluster.run_while_paused(&[
+        "ALTER TABLE {}.middle CONVERT TO CHARACTER SET DEFAULT",
+        "ALTER TABLE {}.middle ADD w INT",
+    ]);
+    let stop = cluster.await_failure("PEER1318").to_string();
+    assert!(stop.contains("`remark`") && stop.contains("`note`"), "{stop}");
 }

@@ -338,9 +338,7 @@ fn p15_first_foreign_row_survives_a_swap_that_waits_for_its_transaction() {
     alter_online(&cluster, "t", "MODIFY id INT UNSIGNED NOT NULL");
     await_statement(&cluster, "RENAME TABLE");
     writer.commit(&cluster.expand("INSERT INTO {}.t VALUES (900, 'z', 1)"));
-    let fix = PrintedFix::await_for(&cluster, "PEER1315");
-    cluster.await_rows(servers().target, "1a,900z");
-    fix.recover(&cluster);
+    PrintedFix::await_for(&cluster, "PEER1315").recover(&cluster);
     assert_rows(&cluster, "1a");
     assert_eq!(cluster.target_number("SELECT MAX(id) FROM {}_before_peer.t"), 900);
 }

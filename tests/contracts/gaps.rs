@@ -1,6 +1,6 @@
 //! When a job may skip part of a table's changes (docs/algorithms/contracts.md#gaps).
 
-use super::evidence::{TABLE, assert_rows, assert_stops, cluster_with, set_rule};
+use super::evidence::{SHARDS, TABLE, assert_rows, assert_stops, cluster_with, set_rule};
 use crate::advice::printed_fix::PrintedFix;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{servers, start_series};
@@ -297,4 +297,29 @@ fn p1_exchange_that_the_target_refuses_becomes_a_resynchronization() {
         cluster.target_number(&format!("SELECT COUNT(*) FROM {meta}.ddl_journal WHERE state = 'intent'")),
         0
     );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_shard_that_is_renamed_in_a_gap_leaves_no_stale_rows() {
+    let setup = [
+        "CREATE TABLE {}.s1 (id INT PRIMARY KEY, v CHAR(1))",
+        "CREATE TABLE {}.s2 LIKE {}.s1",
+        "INSERT INTO {}.s1 VALUES (1, 'a')",
+        "INSERT INTO {}.s2 VALUES (2, 'b')",
+    ];
+    let cluster = cluster_with("orphanedshard", &setup, SHARDS);
+    cluster.start_job();
+    cluster.on_source(&[
+        "SET binlog_format = STATEMENT",
+        "UPDATE {}.s1 SET v = 'c'",
+        "RENAME TABLE {}.s2 TO {}.s7",
+    ]);
+    cluster.await_failure("PEER1318");
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    let remove = || cluster.on_target(&["DELETE FROM {}.t WHERE shard = 's2'"]);
+    PrintedFix::await_for(&cluster, "PEER1315")
+        .follow("to another table", remove)
+        .recover(&cluster);
+    assert_rows(&cluster, "1c,2b");
 }

@@ -105,15 +105,19 @@ impl PlannerEvent for StagingEnd<'_> {
 
     fn draft(&self, draft: &mut Draft<'_>) -> Planned<SourceTable> {
         let mut table = self.0.clone();
-        // Otherwise, an earlier owner has already swapped the tables.
-        if draft.exists(&staging_name(table.target_name()))? {
+        let is_swapped = !draft.exists(&staging_name(table.target_name()))?;
+        if !is_swapped {
             safeguards::require_no_outside_rows(draft, &table)?;
             require_unaltered(draft, &table)?;
         }
         draft.push(Step::SwapStagingTable {
             table: table.target_name().clone(),
-            guard: safeguards::outside_rows(draft, &table)?.map(Box::new),
+            guard: safeguards::swap_guard(draft, &table, is_swapped)?.map(Box::new),
         })?;
+        // The operator may have kept the old table, under a name that the job's account cannot see.
+        if is_swapped && table.state.replaced_rows.is_some() || !draft.exists(table.target_name())? {
+            table.state.recreations = Some(writers::next_recreation(&table, &[]));
+        }
         table.state.is_staged = false;
         table.state.guards_foreign_values = false;
         table.state.foreign_indexes.clear();

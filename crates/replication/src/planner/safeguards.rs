@@ -10,7 +10,7 @@ use peer_schema::table::{SourceTable, TargetRole};
 
 use crate::contract::{ForeignParts, RowSet, SurplusRows, affected_by_gap, holds_only_current_rows, surplus_rows};
 use crate::diagnostic::redactable::Redactable;
-use crate::diagnostic::{Action, Remedy, backup_name};
+use crate::diagnostic::{Action, Diagnostic, Remedy, backup_name};
 use crate::planner::draft::Draft;
 use crate::planner::plan::{Halt, Planned, gather};
 use crate::planner::reconciliation::ColumnConflict;
@@ -50,32 +50,84 @@ pub(super) fn may_replace(table: &SourceTable, tenancy: Tenancy, foreign: &Forei
     tenancy.is_replaceable() && discarded_by_replacement(table, foreign, server).is_none()
 }
 
-/// Returns the rows outside the job's boundary in the live table of a staged table; `None` if it has no boundary, or does not exist.
-pub(super) fn outside_rows(draft: &Draft<'_>, table: &SourceTable) -> Planned<Option<RowGuard>> {
-    let name = table.target_name();
+/// Returns the rows outside the job's boundary in the table that a staging table replaces, whose name is now `name`. Returns `None` if it
+/// has no boundary, or does not exist.
+fn unreplaced_rows(draft: &Draft<'_>, table: &SourceTable, name: &TableName) -> Planned<Option<RowSet>> {
     let Some(replaced) = &table.state.replaced_rows else {
         return Ok(None);
     };
-    // An earlier owner may have swapped the tables already.
-    let live = match draft.definition(&retired_name(name))? {
-        None => draft.definition(name)?,
-        retired => retired,
-    };
-    let Some(live) = live else { return Ok(None) };
-    let filter = RowFilter::new(replaced, &SourceTable::defined(name.clone(), live));
-    let expected = "only the job's rows, because a new copy is about to replace the table";
-    Ok(Some(RowGuard {
-        rows: filter.map_or(RowSet::All, |filter| RowSet::matching(replaced, &filter).complement()),
-        stop: unsuitable(name, "rows outside the job's `where`", expected, move_to_backup(draft, name)?),
+    Ok(draft.definition(name)?.map(|live| {
+        let filter = RowFilter::new(replaced, &SourceTable::defined(name.clone(), live));
+        filter.map_or(RowSet::All, |filter| RowSet::matching(replaced, &filter).complement())
     }))
 }
 
 /// Stops if the live table has received a row outside the job's boundary while its staging table was filled.
 pub(super) fn require_no_outside_rows(draft: &Draft<'_>, table: &SourceTable) -> Planned<()> {
-    match outside_rows(draft, table)? {
-        Some(guard) if draft.may_have_rows(table.target_name(), guard.rows.clone())? => Err(guard.stop.into()),
+    let name = table.target_name();
+    match unreplaced_rows(draft, table, name)? {
+        Some(rows) if draft.may_have_rows(name, rows.clone())? => {
+            let expected = "only the job's rows, because a new copy is about to replace the table";
+            let fix = move_to_backup_from(draft, name, next_recreation(table, &[]).get())?;
+            Err(unsuitable(name, "rows outside the job's `where`", expected, fix).into())
+        }
         _ => Ok(()),
     }
+}
+
+/// Returns the guard for the swap of a staged table. `is_swapped` says whether an earlier owner has renamed the tables.
+pub(super) fn swap_guard(draft: &Draft<'_>, table: &SourceTable, is_swapped: bool) -> Planned<Option<RowGuard>> {
+    let name = table.target_name();
+    let retired = retired_name(name);
+    let stop = |found: String, expected: &str| -> Planned<Diagnostic> {
+        let backup = unused_backup_name(draft, name, next_recreation(table, &[]).get())?;
+        Ok(unsuitable(&retired, found, expected, Action::rename(&retired, &backup)))
+    };
+    if !is_swapped && draft.exists(&retired)? {
+        let found = format!("what an earlier swap has left of {name}");
+        return Err(stop(found, "no such table, because the next swap needs its name")?.into());
+    }
+    let Some(rows) = unreplaced_rows(draft, table, if is_swapped { &retired } else { name })? else {
+        return Ok(None);
+    };
+    let found = format!("rows outside the job's `where`, which were written to {name} just before a new copy replaced it");
+    let stop = stop(found, "only the job's rows, because the old table is about to be dropped")?;
+    Ok(Some(RowGuard { rows, stop }))
+}
+
+/// Stops if a shard that the source has dropped or renamed in a skipped part of the log has rows among those of `others`. Nothing would
+/// compare them again.
+pub(super) fn require_no_orphaned_rows(draft: &Draft<'_>, shard: &SourceTable, others: &[Writer]) -> Planned<()> {
+    if others.is_empty() || surplus_rows(&writers::refreshed(draft, shard, others)?) == SurplusRows::Kept {
+        return Ok(());
+    }
+    let name = shard.target_name();
+    let Some(current) = draft.definition(name)? else {
+        return Ok(());
+    };
+    let own = writers::own_rows(shard, &current).unwrap_or(RowSet::Empty);
+    let compared = others.iter().filter_map(|other| writers::own_rows(&other.table, &current));
+    let orphaned = own.and(RowSet::Union(compared.collect()).complement());
+    if !draft.has_rows(name, orphaned.and(writers::unmarked_rows(shard, &current)))? {
+        return Ok(());
+    }
+    let rows = shard.contract().widest_boundary().unwrap_or_default();
+    let note = match draft.settings.role {
+        TargetRole::Active => "Use sql_log_bin = 0.",
+        _ => "",
+    };
+    Err(unsuitable(
+        name,
+        format!(
+            "rows of {}, which the source has dropped or renamed in a skipped part of the log",
+            shard.name
+        ),
+        "only rows of the present shards",
+        Action::manual(format!("move the rows with {rows} to another table"))
+            .then(Remedy::Resync)
+            .note(note),
+    )
+    .into())
 }
 
 /// Describes what a gap in the changes of `name` could destroy (docs/algorithms/contracts.md#gaps); `None` if a resynchronization is
@@ -140,11 +192,15 @@ pub(super) fn move_to_backup(draft: &Draft<'_>, table: &TableName) -> Planned<Ac
     move_to_backup_from(draft, table, 1)
 }
 
-fn move_to_backup_from(draft: &Draft<'_>, table: &TableName, mut number: u32) -> Planned<Action> {
+fn move_to_backup_from(draft: &Draft<'_>, table: &TableName, number: u32) -> Planned<Action> {
+    Ok(Action::rename(table, &unused_backup_name(draft, table, number)?))
+}
+
+fn unused_backup_name(draft: &Draft<'_>, table: &TableName, mut number: u32) -> Planned<TableName> {
     while draft.exists(&backup_name(table, number))? {
         number += 1;
     }
-    Ok(Action::rename(table, &backup_name(table, number)))
+    Ok(backup_name(table, number))
 }
 
 /// Returns the fix for a change that the table's other rows cannot follow.

@@ -121,7 +121,7 @@ pub enum Step {
 }
 
 /// The rows that a replaced table must not have. An application may write one after the planner's search, so the table is searched
-/// again once it has lost its name. If it has such a row, the swap is undone.
+/// again once it has lost its name. If it has such a row, the job stops instead of dropping it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowGuard {
     pub rows: RowSet,

@@ -20,7 +20,7 @@ use crate::planner::copy_events::AbandonedStaging;
 use crate::planner::draft::{Draft, PlannerEvent};
 use crate::planner::plan::{Halt, Planned, TargetSettings, gather};
 use crate::planner::resync::{self, CopyStart};
-use crate::planner::safeguards::at_risk_in_gap;
+use crate::planner::safeguards::{at_risk_in_gap, require_no_orphaned_rows};
 use crate::planner::skipped_columns;
 use crate::planner::step::Step;
 use crate::planner::stops::{missed_drop_diagnostic, require_features};
@@ -182,6 +182,9 @@ impl TableSetChange {
             if change.restart.is_some() && tables.iter().any(|table| self.known(&table.name).is_some()) {
                 require_approved_gap(draft, change, self.restarts)?;
             }
+            let abandoned = self.before.tables.iter().filter(|table| change.abandons(&table.name));
+            let unwanted = abandoned.filter(|_| !draft.settings.on_ddl.keeps_dropped_tables());
+            gather(unwanted.map(|table| require_no_orphaned_rows(draft, table, &self.others(draft, table)?)))?;
             gather(UpdateGap::all(change, &self.before).iter().map(|gap| {
                 match at_risk_in_gap(draft, &self.before.tables, &gap.known.name, Some(gap.present))? {
                     Some(at_risk) => Err(gap.error(&at_risk).into()),

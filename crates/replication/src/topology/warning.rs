@@ -17,7 +17,7 @@ const REBUILD: &str = "rebuild the former primary from a backup of the new one b
 pub fn is_urgent(code: ErrorCode) -> bool {
     !matches!(
         code,
-        ErrorCode::RoleUnknown | ErrorCode::UnfitStandby | ErrorCode::RowsInherited
+        ErrorCode::RoleUnknown | ErrorCode::UnfitStandby | ErrorCode::RowsInherited | ErrorCode::SourceTable
     )
 }
 

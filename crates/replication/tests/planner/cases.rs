@@ -265,10 +265,13 @@ fn first_foreign_row_survives_a_swap_although_the_search_has_missed_it() {
     assert!(world.on_source(&ddl("CREATE TABLE fresh (id SMALLINT NOT NULL, PRIMARY KEY (id))")));
     assert!(world.on_source(&ddl("RENAME TABLE t TO stale, fresh TO t")));
     let stop = world.settle(true).unwrap_or_else(|| panic!("{}", world.history()));
+    // A later row must not land in a table that the job may drop.
+    assert!(world.on_target(&Statement::Insert("t".into(), row(201))));
+    assert_eq!(world.target_tables()["t"].rows, [row(201)]);
     world.follow(&stop);
     assert!(world.settle(true).is_none(), "{}", world.history());
     let tables = world.target_tables();
-    assert_eq!(tables["t"].rows, []);
+    assert_eq!(tables["t"].rows, [row(201)]);
     assert_eq!(tables["_before_peer.t"].rows, [row(1), row(200)]);
 }
 

@@ -97,13 +97,6 @@ pub(super) async fn swap(session: &mut Session, meta: &Meta, live: &TableName, g
         && table_exists(session, &retired).await?
         && has_rows_where(session, &retired, &guard.rows.sql()).await?
     {
-        let [name, staging, retired] = [live, &staging, &retired].map(quote::table);
-        ddl_session::statement(
-            session,
-            &format!("RENAME TABLE {name} TO {staging}, {retired} TO {name}"),
-            &[live],
-        )
-        .await?;
         return Err(Error::stopped(guard.stop.clone()));
     }
     discard(session, meta, live, &retired).await

@@ -9,7 +9,7 @@ use peer_replication::planner::{Halt, Notice, PlannerEvent, Question, Refusal, S
 use peer_replication::stream::Progress;
 use peer_schema::definition::sql_mode;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::target_table::staging_name;
+use peer_schema::table::target_table::{retired_name, staging_name};
 
 use super::super::scenario::Statement;
 use super::condition::contains;
@@ -280,15 +280,18 @@ impl Target {
                 self.record(&settings.job).is_renamed = true;
             }
             Step::SwapStagingTable { table, guard } => {
-                if let Some((guard, live)) = guard.as_ref().zip(database.tables.get(table))
-                    && database.tables.contains_key(&staging_name(table))
-                    && live.rows.iter().any(|row| contains(&guard.rows, live, row))
+                let retired = retired_name(table);
+                if let Some(staging) = database.tables.remove(&staging_name(table))
+                    && let Some(old) = database.tables.insert(table.clone(), staging)
+                {
+                    assert!(database.tables.insert(retired.clone(), old).is_none());
+                }
+                if let Some((guard, old)) = guard.as_ref().zip(database.tables.get(&retired))
+                    && old.rows.iter().any(|row| contains(&guard.rows, old, row))
                 {
                     return Err(Failure::Unexpected(guard.stop.clone()));
                 }
-                if let Some(staging) = database.tables.remove(&staging_name(table)) {
-                    database.tables.insert(table.clone(), staging);
-                }
+                database.tables.remove(&retired);
             }
             Step::DropStagingTable(table) => drop(database.tables.remove(&staging_name(table))),
             Step::DropTable(table) => drop(database.tables.remove(table)),

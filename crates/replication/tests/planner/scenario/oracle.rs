@@ -107,12 +107,16 @@ impl Oracle {
             || setup.skips("drop-table")
             || self.has_skipped;
         for (_, name) in sources.iter().filter(|_| !may_keep_rows) {
-            // The rows of a table that has left the job may stay.
-            let has_source =
-                |id: i64| id < 200 && (id >= 100 || sources.iter().any(|(source, own)| own == name && !is_shard(source)));
-            if let Some(row) =
-                current_rows(&target[*name]).find(|row| has_source(row["id"]) && !self.replicated_rows.contains_key(&row["id"]))
-            {
+            let has_source = |row: &Row| {
+                let written = sources
+                    .iter()
+                    .filter(|(_, own)| own == name)
+                    .flat_map(|(source, _)| &source.rows);
+                written
+                    .map(|own| own["id"])
+                    .any(|id| id == row["id"] && id > setup.excluded_max)
+            };
+            if let Some(row) = current_rows(&target[*name]).find(|row| row["id"] < 200 && !has_source(row)) {
                 return Err(format!("{name} has the surplus row {row:?}"));
             }
         }
@@ -158,9 +162,4 @@ fn has_value(row: &Row, column: &str, value: i64) -> bool {
 
 fn current_rows(table: &Snapshot) -> impl Iterator<Item = &Row> {
     table.rows.iter().filter(|row| !row.contains_key("deleted_at"))
-}
-
-/// The other shard always has a row.
-fn is_shard(table: &Snapshot) -> bool {
-    table.rows.iter().any(|row| row["id"] >= 100)
 }
