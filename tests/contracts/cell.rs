@@ -174,6 +174,10 @@ impl Cell {
             self.has_stopped |= !is_approval;
             self.has_given_up_column |= is_approval && text.contains("`note`");
             self.has_skipped |= status["failure"]["commands"][0][0] == "skip";
+            if text.contains("dropped or renamed in a skipped part") {
+                let removal = format!("DELETE FROM {{}}.t WHERE id < 10 AND id <> {ARCHIVED}");
+                cluster.on_target(&["SET sql_log_bin = 0", &removal]);
+            }
             let screen = String::from_utf8(cluster.peers.any().cli(&["status", &cluster.job.name]).stdout).unwrap();
             let lines = screen.lines().take_while(|line| !line.is_empty());
             let sql = lines.filter_map(|line| {
